@@ -1,11 +1,12 @@
-//! The `WWW-Authenticate` header of refusals (RFC 6750, section 3). It tells client libraries to get a new token, or to ask for
-//! more scopes.
+//! The `WWW-Authenticate` header of refusals (RFC 6750, section 3). It tells client libraries to get a new
+//! token, or to ask for more scopes.
 
 use axum::http::HeaderValue;
 use hub_core::access::Scope;
 use hub_core::error::{Code, code};
 
-/// The header for a refusal with this code; `None` if it has nothing to do with tokens. `scope` would have let the call pass.
+/// The header for a refusal with this code; `None` if it has nothing to do with tokens. `scope` would have
+/// let the call pass.
 pub(crate) fn challenge(code: Code, detail: &str, scope: Option<Scope>) -> Option<HeaderValue> {
     let mut text = "Bearer realm=\"message-hub\"".to_owned();
     match code {

@@ -1,5 +1,5 @@
-//! The fields and parameters that have a fixed set of values. Each set is a schema of the OpenAPI document, which a field names
-//! in `value_type`. The sets of shared bodies are in `hub_types`.
+//! The fields and parameters that have a fixed set of values. Each set is a schema of the OpenAPI document,
+//! which a field names in `value_type`. The sets of shared bodies are in `hub_types`.
 
 use hub_core::{job, outlier, port, saga, schedule, transaction};
 pub use hub_types::enums::*;
@@ -18,7 +18,8 @@ macro_rules! all {
     }};
 }
 
-/// Declares a schema for each set of words. `hub_core` knows nothing of the document, so its enums cannot derive one.
+/// Declares a schema for each set of words. `hub_core` knows nothing of the document, so its enums cannot
+/// derive one.
 macro_rules! schemas {
     ($(#[doc = $doc:tt] $name:ident = $words:expr;)+) => {$(
         #[doc = $doc]

@@ -1,5 +1,5 @@
-//! The health of this node, for load balancers, users and Prometheus. No token is needed, except for `/metrics` if so
-//! configured.
+//! The health of this node, for load balancers, users and Prometheus. No token is needed, except for
+//! `/metrics` if so configured.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,8 +49,8 @@ async fn livez() -> &'static str {
 
 /// Is this node ready for traffic?
 ///
-/// A node is ready when it has caught up, or can serve from the last known state, but not while it drains. The first line is
-/// `ok` or `degraded`; with `verbose`, a line for each check follows.
+/// A node is ready when it has caught up, or can serve from the last known state, but not while it drains.
+/// The first line is `ok` or `degraded`; with `verbose`, a line for each check follows.
 #[utoipa::path(
     get,
     path = "/readyz",

@@ -1,5 +1,5 @@
-//! What this node knows of how much is held for each target. The stores have no counter for that, and a count reads every held
-//! message, so the node counts again only when its estimate may be wrong.
+//! What this node knows of how much is held for each target. The stores have no counter for that, and a count
+//! reads every held message, so the node counts again only when its estimate may be wrong.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

@@ -42,8 +42,8 @@ pub type ControlGroup = Arc<dyn Replicator<control::Command, control::Reply>>;
 /// The control state that this node has applied: always the newest one, with a notification of each change.
 pub type ControlView = watch::Receiver<State>;
 
-/// Whether a service's URL may be called; `Err` holds a readable reason. Checked before the URL is proposed, and again by the
-/// connector at every call.
+/// Whether a service's URL may be called; `Err` holds a readable reason. Checked before the URL is proposed,
+/// and again by the connector at every call.
 pub type UrlPolicy = Arc<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
 /// How long to wait for a port after its deadline, before its outcome counts as unknown.
@@ -405,7 +405,8 @@ pub(crate) struct StateWatcher {
     last_seen: Arc<Mutex<LastSeen>>,
 }
 
-/// The state at the last read. Several changes between two reads may be reported as one later change, but never as none.
+/// The state at the last read. Several changes between two reads may be reported as one later change, but
+/// never as none.
 struct LastSeen {
     state: State,
     services_at: u64,
@@ -431,8 +432,8 @@ impl StateWatcher {
         read(&self.state.borrow())
     }
 
-    /// The current state, and a log index at or after the last change of this part. Nodes may give different indexes for the
-    /// same change, so a client that switches to another node may see a change twice.
+    /// The current state, and a log index at or after the last change of this part. Nodes may give different
+    /// indexes for the same change, so a client that switches to another node may see a change twice.
     pub(crate) fn current_with_index(&self, topic: WatchTopic) -> (State, u64) {
         let mut last_seen = self.last_seen.lock();
         let state = self.current();
@@ -474,8 +475,8 @@ fn same_base_settings(before: &State, now: &State) -> bool {
 pub struct ShutdownNotice(CancellationToken);
 
 impl ShutdownNotice {
-    /// From now on, every HTTP/1 response has `Connection: close`, so that clients open their next connection elsewhere.
-    /// Pending watches are answered at once.
+    /// From now on, every HTTP/1 response has `Connection: close`, so that clients open their next connection
+    /// elsewhere. Pending watches are answered at once.
     pub fn announce(&self) {
         self.0.cancel();
     }

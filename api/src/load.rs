@@ -1,5 +1,5 @@
-//! Load shedding. The busier the node is, the more it refuses, least important first: batches, then messages of low, normal
-//! and high priority, then every request except those that show and operate the hub itself.
+//! Load shedding. The busier the node is, the more it refuses, least important first: batches, then messages
+//! of low, normal and high priority, then every request except those that show and operate the hub itself.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,7 +1,7 @@
 //! Requests that wait for a message: a consumer's for the next one, and a caller's for the end of its own.
 //!
-//! While they wait, they cost the node nothing but memory. So they have a limit of their own, and count neither towards its load
-//! nor towards the time of its responses.
+//! While they wait, they cost the node nothing but memory. So they have a limit of their own, and count
+//! neither towards its load nor towards the time of its responses.
 
 use std::time::{Duration, Instant};
 
@@ -58,7 +58,8 @@ impl<'a> LongPoll<'a> {
         })
     }
 
-    /// Completes when the time is over, the node stops, the token is no longer valid, or the client has stopped sending.
+    /// Completes when the time is over, the node stops, the token is no longer valid, or the client has
+    /// stopped sending.
     pub(crate) async fn over(&self) {
         if self.wait.is_zero() {
             return;

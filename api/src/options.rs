@@ -16,7 +16,8 @@ pub struct Options {
     pub rates: Rates,
     /// The limits that the store puts on each backlog, for dry runs.
     pub backlog: BacklogLimits,
-    /// Age at which a message that is still open becomes a dead letter, unless its target says otherwise; default 7 days.
+    /// Age at which a message that is still open becomes a dead letter, unless its target says otherwise;
+    /// default 7 days.
     pub max_age: Duration,
     /// The `max_concurrency` of a registration that names none; by default, the cluster decides.
     pub default_max_concurrency: Option<u16>,
@@ -46,8 +47,8 @@ pub struct Options {
     pub max_batch_messages: usize,
     /// Most requests at a time; requests above the limit get 503. Default 4,096.
     pub max_in_flight: usize,
-    /// Most clients that wait for changes at a time, at most half of `max_in_flight`; requests above the limit get 503.
-    /// Default 1,000.
+    /// Most clients that wait for changes at a time, at most half of `max_in_flight`; requests above the
+    /// limit get 503. Default 1,000.
     pub max_watches: usize,
     /// Most bytes of request bodies in memory at a time; requests above the limit get 503. Default 256 MiB.
     pub max_body_memory: usize,
@@ -57,7 +58,8 @@ pub struct Options {
     pub open_docs: bool,
     /// Whether this node serves pages for people under `/ui`; default false.
     pub pages: bool,
-    /// Origins whose pages may call the hub from a browser, as browsers write them. Read when the server starts; default none.
+    /// Origins whose pages may call the hub from a browser, as browsers write them. Read when the server
+    /// starts; default none.
     pub cors_origins: Vec<String>,
     /// Whether successful requests are logged at `info`, too. Default false: they are logged at `debug`.
     pub log_requests: bool,

@@ -47,8 +47,8 @@ impl From<&FieldError> for FieldProblem {
     }
 }
 
-/// A response that is not a success. Handlers return it as a value; the outermost layer writes it, with the request's trace id
-/// and path.
+/// A response that is not a success. Handlers return it as a value; the outermost layer writes it, with the
+/// request's trace id and path.
 #[derive(Clone, Debug)]
 pub struct Problem {
     code: Code,
@@ -118,8 +118,8 @@ pub struct Body<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     errors: Vec<FieldProblem>,
-    /// `unknown`: the request may or may not have taken effect. For a transaction: `committed` or `aborted`, once it is
-    /// decided.
+    /// `unknown`: the request may or may not have taken effect. For a transaction: `committed` or `aborted`,
+    /// once it is decided.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::RequestOutcome>)]
     outcome: Option<&'static str>,
@@ -141,7 +141,8 @@ pub struct Body<'a> {
     #[serde(rename = "violated-policies", skip_serializing_if = "<[&str]>::is_empty")]
     #[schema(required = false, value_type = Vec<String>, example = json!(["caller"]))]
     violated_policies: &'a [&'static str],
-    /// For a saga that is not shown: whether one with this id is open. Until it is not, a participant must keep its records.
+    /// For a saga that is not shown: whether one with this id is open. Until it is not, a participant must
+    /// keep its records.
     #[serde(skip_serializing_if = "Option::is_none")]
     saga_open: Option<bool>,
     /// Which bound of the target's backlog is reached: `count`, `bytes`, `age` or `scheduled`.
@@ -374,7 +375,8 @@ impl Problem {
         self
     }
 
-    /// Names the service whose message is refused, if the token may be that of another. The response does not show it.
+    /// Names the service whose message is refused, if the token may be that of another. The response does not
+    /// show it.
     pub(crate) fn set_sender(&mut self, sender: ServiceName) {
         self.extensions().sender = Some(sender);
     }

@@ -1,4 +1,5 @@
-//! Exports a node's refusals. The series come from the table that the overview reads, and so share its bounds.
+//! Exports a node's refusals. The series come from the table that the overview reads, and so share its
+//! bounds.
 
 use hub_core::error::Code;
 use hub_core::stats::Recorder;

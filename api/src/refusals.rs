@@ -1,4 +1,5 @@
-//! Decides which responses refuse the work of a service, and whose work that is. Every response passes through here.
+//! Decides which responses refuse the work of a service, and whose work that is. Every response passes
+//! through here.
 
 use axum::http::Method;
 use hub_core::error::{Code, code};
@@ -9,7 +10,8 @@ use crate::problem::Problem;
 use crate::request_log::CompletedRequest;
 use crate::trace::PeerAddr;
 
-/// The calls that programs make to get work done. Whoever reads something, or gives an operator's command, sees its error.
+/// The calls that programs make to get work done. Whoever reads something, or gives an operator's command,
+/// sees its error.
 const WORK_CALLS: &[(Method, &str)] = &[
     (Method::POST, "/api/v1/messages"),
     (Method::POST, "/api/v1/messages/ack"),

@@ -15,9 +15,10 @@ use crate::trace::{PeerAddr, Trace};
 /// Beyond this many kinds of refusals at a time, all callers share the line of a code.
 const MAX_REJECTION_KEYS: usize = 100;
 
-/// Logs the hub's failures as warnings and refused requests as information: the caller, the request and the reason. Repeated
-/// refusals are counted and reported every ten seconds, unless every request should have its own line. Successes are logged only
-/// on demand, because a line for each message costs more than the message. A fault of the hub itself is always logged.
+/// Logs the hub's failures as warnings and refused requests as information: the caller, the request and the
+/// reason. Repeated refusals are counted and reported every ten seconds, unless every request should have its
+/// own line. Successes are logged only on demand, because a line for each message costs more than the
+/// message. A fault of the hub itself is always logged.
 pub(crate) struct RequestLog {
     options: Reloadable<Options>,
     rejections: LogThrottle<RejectionKey>,
@@ -43,8 +44,8 @@ pub(crate) struct CompletedRequest<'a> {
     /// Its problem, or one for each refused message of a batch.
     pub(crate) problems: &'a [Problem],
     pub(crate) elapsed: Duration,
-    /// Whether it is logged only at `debug`: a probe, which comes every second and has its result in the response, or a call for a
-    /// page, whose own line says how it went.
+    /// Whether it is logged only at `debug`: a probe, which comes every second and has its result in the
+    /// response, or a call for a page, whose own line says how it went.
     pub(crate) is_minor: bool,
 }
 

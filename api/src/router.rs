@@ -1,4 +1,5 @@
-//! The router: every call, the document that describes them, and the pages for people, within the layers of `middleware`.
+//! The router: every call, the document that describes them, and the pages for people, within the layers of
+//! `middleware`.
 
 use std::sync::{Arc, LazyLock};
 
@@ -26,8 +27,8 @@ pub(crate) const VERSION_PLACEHOLDER: &str = "0.0.0";
 /// Where the pages for people begin.
 const CONSOLE_PREFIX: &str = "/ui";
 
-/// How much larger a form can be than the content of the message that it corrects. It holds the content twice, once with line
-/// breaks and indentation, and URL encoding triples many characters.
+/// How much larger a form can be than the content of the message that it corrects. It holds the content
+/// twice, once with line breaks and indentation, and URL encoding triples many characters.
 const FORM_SIZE_FACTOR: usize = 10;
 
 /// The allowance for the other fields of a form, in bytes.
@@ -68,8 +69,8 @@ pub(crate) fn with_pages(hub: &Arc<Hub>, api: Router, pages: impl FnOnce(Router)
     api.merge(with_middleware(pages, hub))
 }
 
-/// Reads a form before its page is made, in the same way as the API reads its bodies: it must arrive in time, and there must be
-/// memory for it. Only people who have signed in may send a large one.
+/// Reads a form before its page is made, in the same way as the API reads its bodies: it must arrive in time,
+/// and there must be memory for it. Only people who have signed in may send a large one.
 async fn read_form(State(hub): State<Arc<Hub>>, request: Request, next: Next) -> Result<Response, Problem> {
     if request.body().is_end_stream() {
         return Ok(next.run(request).await);
@@ -101,7 +102,8 @@ async fn home(State(hub): State<Arc<Hub>>) -> Response {
     }
 }
 
-/// The problem for a path without a route. Like a wrong method, it needs no token, but the refusal is counted for its holder.
+/// The problem for a path without a route. Like a wrong method, it needs no token, but the refusal is counted
+/// for its holder.
 async fn not_found(_caller: Result<Caller, Problem>, uri: Uri) -> Problem {
     let slash = uri.path().len() > 1 && uri.path().ends_with('/');
     let hint = if slash { ": leave out the slash at its end" } else { "" };

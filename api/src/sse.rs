@@ -19,7 +19,8 @@ pub(crate) fn accepts_event_stream(headers: &HeaderMap) -> bool {
         .any(|kind| kind.split(';').next().is_some_and(|kind| kind.trim() == "text/event-stream"))
 }
 
-/// Whether a request is for a stream of events. Some clients accept streams with every request, even where there are none.
+/// Whether a request is for a stream of events. Some clients accept streams with every request, even where
+/// there are none.
 pub(crate) fn is_stream_request(method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
     method == Method::GET && uri.path().ends_with("/watch") && accepts_event_stream(headers)
 }

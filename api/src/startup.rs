@@ -1,4 +1,5 @@
-//! Answers on the REST port until the node is up, so that a probe can tell a node that waits for others from one that hangs.
+//! Answers on the REST port until the node is up, so that a probe can tell a node that waits for others from
+//! one that hangs.
 
 use std::sync::Arc;
 use std::time::Duration;

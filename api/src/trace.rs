@@ -1,5 +1,5 @@
-//! The trace of a request: who sent it, and its identifiers for the log, for problems and for other services. Requests that send
-//! messages also have a span for a trace collector.
+//! The trace of a request: who sent it, and its identifiers for the log, for problems and for other services.
+//! Requests that send messages also have a span for a trace collector.
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -27,8 +27,8 @@ const MAX_REQUEST_ID_LEN: usize = 128;
 pub(crate) struct Trace {
     /// 32 hexadecimal digits: the sender's trace, or one of our own.
     pub(crate) id: Arc<str>,
-    /// The [trace context](hub_core::trace) for work that results from the request: the sender's, or that of the request's
-    /// span here.
+    /// The [trace context](hub_core::trace) for work that results from the request: the sender's, or that of
+    /// the request's span here.
     pub(crate) parent: Option<Arc<str>>,
     /// For the messages of the request that have none of their own.
     pub(crate) correlation_id: Option<Arc<str>>,
@@ -105,7 +105,8 @@ const TRACED_ROUTES: [&str; 5] = [
     "/api/v1/transactions/{id}/messages",
 ];
 
-/// Begins the span of a request to one of the [`TRACED_ROUTES`] routes. `parent` is the sender's trace context.
+/// Begins the span of a request to one of the [`TRACED_ROUTES`] routes. `parent` is the sender's trace
+/// context.
 fn start_span(
     tracer: &dyn Tracer,
     method: &Method,

@@ -1,4 +1,5 @@
-//! Messages accepted and delivered in each minute of the last hour, as one node has seen the store's counters.
+//! Messages accepted and delivered in each minute of the last hour, as one node has seen the store's
+//! counters.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,5 @@
-//! What services get from the hub, and what participants of transactions answer. For the OpenAPI document and for services
-//! written in Rust.
+//! What services get from the hub, and what participants of transactions answer. For the OpenAPI document and
+//! for services written in Rust.
 
 use hub_types::origin::{SagaContext, ScheduleOrigin};
 use serde::{Deserialize, Serialize};

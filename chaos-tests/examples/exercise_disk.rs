@@ -1,4 +1,5 @@
-//! Runs the file operations that it reads from standard input, one per line, and answers each with `ok` or the error's number.
+//! Runs the file operations that it reads from standard input, one per line, and answers each with `ok` or
+//! the error's number.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, Write};

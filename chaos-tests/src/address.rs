@@ -1,5 +1,5 @@
-//! Loopback addresses that only this process uses. Tests can therefore run side by side, and no outgoing connection takes the
-//! port of a server that is down.
+//! Loopback addresses that only this process uses. Tests can therefore run side by side, and no outgoing
+//! connection takes the port of a server that is down.
 
 use std::net::Ipv4Addr;
 

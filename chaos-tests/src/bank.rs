@@ -1,5 +1,5 @@
-//! A bank: the example participant of transactions, as a separate process with its own durable accounts, in a file or in
-//! PostgreSQL.
+//! A bank: the example participant of transactions, as a separate process with its own durable accounts, in a
+//! file or in PostgreSQL.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -44,8 +44,8 @@ pub struct Bank {
 }
 
 impl Bank {
-    /// Opens a bank with this much money, in this PostgreSQL database or otherwise in a file. One in twenty calls to it
-    /// fails, before or after the work.
+    /// Opens a bank with this much money, in this PostgreSQL database or otherwise in a file. One in twenty
+    /// calls to it fails, before or after the work.
     ///
     /// # Errors
     /// It does not start.

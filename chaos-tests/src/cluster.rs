@@ -169,8 +169,8 @@ impl Cluster {
         self.nodes.get_mut(node).context("no such node")?.kill().await
     }
 
-    /// Kills the node that leads `control`, and waits until another one leads in a later term. Returns the index of the
-    /// killed node.
+    /// Kills the node that leads `control`, and waits until another one leads in a later term. Returns the
+    /// index of the killed node.
     ///
     /// # Errors
     /// The node did not die, or no other node leads in time.
@@ -184,7 +184,8 @@ impl Cluster {
         Ok(leader)
     }
 
-    /// Makes the leader of `control` die when it visits a failpoint for the `visit`th time. Returns the index of the dead node.
+    /// Makes the leader of `control` die when it visits a failpoint for the `visit`th time. Returns the index
+    /// of the dead node.
     ///
     /// # Errors
     /// The node did not die there in time.
@@ -246,7 +247,8 @@ impl Cluster {
         self.ready().await
     }
 
-    /// A service with one instance. Its timeouts are short, so that the messages of a lost claim are soon tried again.
+    /// A service with one instance. Its timeouts are short, so that the messages of a lost claim are soon
+    /// tried again.
     pub fn registration(name: &str, url: &str) -> Value {
         json!({
             "name": name,
@@ -277,7 +279,8 @@ impl<N: RestEndpoint> Cluster<N> {
         Ok(serde_json::from_value(response.body)?)
     }
 
-    /// Waits until every node is ready and all of them vote in all groups, with leaders that all of them agree on.
+    /// Waits until every node is ready and all of them vote in all groups, with leaders that all of them
+    /// agree on.
     ///
     /// # Errors
     /// This takes too long.
@@ -299,8 +302,8 @@ impl<N: RestEndpoint> Cluster<N> {
         .await
     }
 
-    /// The index in `nodes` of the leader of `messages`, according to a majority of the nodes. Does not wait for nodes that
-    /// do not answer.
+    /// The index in `nodes` of the leader of `messages`, according to a majority of the nodes. Does not wait
+    /// for nodes that do not answer.
     ///
     /// # Errors
     /// There is no leader in time.

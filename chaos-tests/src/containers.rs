@@ -1,4 +1,5 @@
-//! A cluster as it is deployed: three containers of the project's image, with PostgreSQL, RabbitMQ and Redis on one network.
+//! A cluster as it is deployed: three containers of the project's image, with PostgreSQL, RabbitMQ and Redis
+//! on one network.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -19,8 +20,8 @@ impl RestEndpoint for HubContainer {
 }
 
 impl Cluster<HubContainer> {
-    /// Adds the servers to the network, and starts three nodes on it. Does not wait until they are [ready](Self::ready), so that
-    /// the caller can save their logs if they never are.
+    /// Adds the servers to the network, and starts three nodes on it. Does not wait until they are
+    /// [ready](Self::ready), so that the caller can save their logs if they never are.
     ///
     /// # Errors
     /// The image cannot be built, or a container cannot be started.

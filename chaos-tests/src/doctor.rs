@@ -35,7 +35,8 @@ impl Finding {
 /// Runs the command with this data folder and environment, and returns its findings.
 ///
 /// # Errors
-/// The output contains anything other than findings, the exit code does not match them, or a problem has no remedy.
+/// The output contains anything other than findings, the exit code does not match them, or a problem has no
+/// remedy.
 pub async fn run_doctor(data: &Path, environment: &[(&'static str, String)]) -> anyhow::Result<Vec<Finding>> {
     let output = Command::new(program::message_hub()?)
         // Other tests may hold the usual ports.

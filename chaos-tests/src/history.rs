@@ -1,8 +1,8 @@
-//! The history of a soak: what clients, services and faults did, in the order in which it happened. A file holds one record in
-//! each line, as JSON.
+//! The history of a soak: what clients, services and faults did, in the order in which it happened. A file
+//! holds one record in each line, as JSON.
 //!
-//! An intent is recorded before its request, and a result after its response. So if a result precedes an intent here, it did so
-//! in the hub, too.
+//! An intent is recorded before its request, and a result after its response. So if a result precedes an
+//! intent here, it did so in the hub, too.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
@@ -28,7 +28,8 @@ pub struct Record {
     pub event: Event,
 }
 
-/// What can happen. A `key` names a message, a saga or a transaction: it is the idempotency key, and part of the content.
+/// What can happen. A `key` names a message, a saga or a transaction: it is the idempotency key, and part of
+/// the content.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "each variant explains its fields")]
@@ -80,7 +81,8 @@ pub enum Event {
     /// The run has stopped waiting for the hub, which still has this `open`.
     Drained { open: Vec<String> },
 
-    /// How often a node's present process has compared its replica of a group with others, and whether they differ.
+    /// How often a node's present process has compared its replica of a group with others, and whether they
+    /// differ.
     Compared { node: usize, group: String, checks: u64, differ: bool },
     /// What each node uses; `None` while it is down.
     Sampled(Vec<Option<Usage>>),

@@ -16,7 +16,8 @@ pub enum Expectation {
     Never,
     /// It is cancelled, but may have arrived before.
     Cancelled,
-    /// A cancellation without an answer may still take effect: the target will accept it, or it ends as cancelled.
+    /// A cancellation without an answer may still take effect: the target will accept it, or it ends as
+    /// cancelled.
     ArrivesOrCancelled,
     /// It only has to exist: it may still wait when the test ends.
     Either,

@@ -1,5 +1,5 @@
-//! Breaks real clusters: real `message-hub` processes and containers, on disks that lose power, fill up and fail, next to servers that stop,
-//! freeze and lose their data.
+//! Breaks real clusters: real `message-hub` processes and containers, on disks that lose power, fill up and
+//! fail, next to servers that stop, freeze and lose their data.
 //!
 //! The tests are in `tests/`; this crate contains their building blocks.
 

@@ -1,4 +1,5 @@
-//! Many senders that never give up: each repeats its request, with the same key, at the next node until it is answered.
+//! Many senders that never give up: each repeats its request, with the same key, at the next node until it is
+//! answered.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -13,7 +14,8 @@ use crate::client::{ApiResponse, Client};
 use crate::ledger::{Expectation, Ledger};
 use crate::sizes;
 
-/// After this time, a request is repeated at the next node, so that a frozen node does not hold up all senders.
+/// After this time, a request is repeated at the next node, so that a frozen node does not hold up all
+/// senders.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One message in this many is scheduled and then cancelled.
@@ -50,7 +52,8 @@ impl Load {
         Self::paced(client, urls, targets, (senders, Duration::ZERO), ledger)
     }
 
-    /// The same, but each sender pauses before each message, so that a long test does not end with a long queue.
+    /// The same, but each sender pauses before each message, so that a long test does not end with a long
+    /// queue.
     pub fn paced(
         client: &Client,
         urls: Vec<String>,
@@ -124,7 +127,8 @@ impl Shared {
                 fields.insert("delay_seconds".to_owned(), delay.into());
             }
             let Some(id) = self.send(number, &key, &body).await else { continue };
-            // A scheduled message is not due within the test. Until its cancellation is answered, either outcome is correct.
+            // A scheduled message is not due within the test. Until its cancellation is answered, either
+            // outcome is correct.
             let expectation = if delay == Some(3600) { Expectation::Either } else { Expectation::Arrives };
             self.ledger.set_expectation(&id, expectation);
             if let Some(delay) = delay {
@@ -132,7 +136,8 @@ impl Shared {
                     // This makes the cancellation race with the delivery.
                     tokio::time::sleep(Duration::from_millis(900 + (number as u64 % 200))).await;
                 }
-                // The load may be cut off before the answer. A message that is due within the test must end all the same.
+                // The load may be cut off before the answer. A message that is due within the test must end
+                // all the same.
                 if delay == 1 {
                     self.ledger.set_expectation(&id, Expectation::ArrivesOrCancelled);
                 }
@@ -183,8 +188,8 @@ impl Shared {
         }
     }
 
-    /// Repeats the request, at one node after another, until there is an answer other than "try again". Also returns whether it
-    /// was repeated.
+    /// Repeats the request, at one node after another, until there is an answer other than "try again". Also
+    /// returns whether it was repeated.
     async fn call_with_retry(
         &self,
         number: usize,
@@ -212,8 +217,8 @@ impl Shared {
     }
 }
 
-/// Whether the node is busy, has no leader or is draining, the outcome is unknown, or an earlier request with the same key is
-/// still running.
+/// Whether the node is busy, has no leader or is draining, the outcome is unknown, or an earlier request with
+/// the same key is still running.
 fn is_retryable(response: &ApiResponse) -> bool {
     matches!(response.status, 429 | 503 | 504) || response.code() == "HUB-1205"
 }

@@ -46,15 +46,16 @@ pub struct Node {
     program: Option<PathBuf>,
 }
 
-/// The first free port from `first` on. It is outside the range that the system assigns: the tests' services use assigned ports,
-/// and no target may have the port of a node, whatever its address.
+/// The first free port from `first` on. It is outside the range that the system assigns: the tests' services
+/// use assigned ports, and no target may have the port of a node, whatever its address.
 fn free_port(address: Ipv4Addr, first: u16) -> anyhow::Result<u16> {
     let free = |port: &u16| TcpListener::bind((address, *port)).is_ok();
     (first..first + 1_000).find(free).context("no port is free")
 }
 
 impl Node {
-    /// Creates a node that was never started. `number` (from 1) names it in logs; `settings` are `section.key=value`.
+    /// Creates a node that was never started. `number` (from 1) names it in logs; `settings` are
+    /// `section.key=value`.
     ///
     /// # Errors
     /// Its folders cannot be created.

@@ -17,8 +17,8 @@ const SECTOR_SIZE: usize = 512;
 pub enum Unsynced {
     /// All of them are lost.
     Lost,
-    /// Each changed sector, and each file's new length, is randomly kept or lost: the disk wrote some of them, in its own
-    /// order.
+    /// Each changed sector, and each file's new length, is randomly kept or lost: the disk wrote some of
+    /// them, in its own order.
     Torn {
         /// The same seed gives the same result.
         seed: u64,

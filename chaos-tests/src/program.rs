@@ -18,8 +18,8 @@ pub fn message_hub() -> anyhow::Result<PathBuf> {
     })
 }
 
-/// The last released program, to upgrade from: `MESSAGE_HUB_RELEASED`, or otherwise the one that `.ci/released` unpacks or
-/// builds.
+/// The last released program, to upgrade from: `MESSAGE_HUB_RELEASED`, or otherwise the one that
+/// `.ci/released` unpacks or builds.
 ///
 /// # Errors
 /// The script fails.
@@ -89,8 +89,8 @@ fn find(
     Ok(found.get_or_init(|| path).clone())
 }
 
-/// Builds the programs into the folder of the test programs, and returns that folder. With the examples of the whole workspace,
-/// the dependencies have the same features as in the tests, so none is compiled again.
+/// Builds the programs into the folder of the test programs, and returns that folder. With the examples of
+/// the whole workspace, the dependencies have the same features as in the tests, so none is compiled again.
 fn build() -> anyhow::Result<PathBuf> {
     let test = std::env::current_exe()?;
     let profile =

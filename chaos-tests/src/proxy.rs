@@ -54,7 +54,8 @@ impl FaultProxy {
         Self::new(100 + number, (address::node(number), PORT).into())
     }
 
-    /// A proxy to a server on loopback, without a delay, and the server's URL through it. A test can have one.
+    /// A proxy to a server on loopback, without a delay, and the server's URL through it. A test can have
+    /// one.
     #[must_use]
     pub fn to_server(port: u16, url: &str) -> (Self, String) {
         let direct = SocketAddr::from(([127, 0, 0, 1], port));
@@ -110,8 +111,8 @@ impl FaultProxy {
         self.link.latency.send_replace(latency);
     }
 
-    /// Lets nothing pass on the connections that the nodes with these numbers have opened. As with TCP, the data arrives late
-    /// once the way is free again.
+    /// Lets nothing pass on the connections that the nodes with these numbers have opened. As with TCP, the
+    /// data arrives late once the way is free again.
     pub fn set_blocked(&self, callers: &[u8]) {
         self.link.blocked.send_replace(callers.iter().map(|number| address::node(*number).into()).collect());
     }

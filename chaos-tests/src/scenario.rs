@@ -5,7 +5,8 @@ use anyhow::Context;
 use crate::sizes;
 use crate::test_dir::{LockMode, TestDir};
 
-/// Runs a test in its own folder, with the machine to itself. It belongs in a module `exclusive`, which tells nextest the same.
+/// Runs a test in its own folder, with the machine to itself. It belongs in a module `exclusive`, which tells
+/// nextest the same.
 ///
 /// # Errors
 /// The test fails, or takes too long.

@@ -100,7 +100,8 @@ impl Servers {
 pub enum Backends {
     /// In their own containers.
     Own(Box<Servers>),
-    /// Namespaces on the servers that all tests share: the store, and the environment variables with which a node uses all of them.
+    /// Namespaces on the servers that all tests share: the store, and the environment variables with which a
+    /// node uses all of them.
     Shared(Namespace, Vec<(&'static str, String)>),
 }
 

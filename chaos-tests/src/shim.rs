@@ -1,5 +1,5 @@
-//! The library preloaded into a process: it simulates the disk (`shim/powercut.c`) with its faults, the wall clock
-//! (`shim/clock.c`), and the network (`shim/way.c`).
+//! The library preloaded into a process: it simulates the disk (`shim/powercut.c`) with its faults, the wall
+//! clock (`shim/clock.c`), and the network (`shim/way.c`).
 
 use std::ffi::OsString;
 use std::fs;
@@ -58,7 +58,8 @@ const SOURCES: [&str; 3] =
 /// The compiler's options.
 const CC_FLAGS: [&str; 6] = ["-shared", "-fPIC", "-O2", "-Wall", "-Wextra", "-Werror"];
 
-/// The shim, for the test with this folder. The first test compiles it, and leaves it beside its folder for all others.
+/// The shim, for the test with this folder. The first test compiles it, and leaves it beside its folder for
+/// all others.
 ///
 /// # Errors
 /// No C compiler, it refuses the source, or the loader would split the path.
@@ -179,7 +180,8 @@ impl Disk {
         Ok(fs::remove_file(self.faults().join(BLOCKED_PORT_FILE))?)
     }
 
-    /// Within a second, the wall clock of all processes on this disk is ahead by this many seconds, or behind.
+    /// Within a second, the wall clock of all processes on this disk is ahead by this many seconds, or
+    /// behind.
     ///
     /// # Errors
     /// The switch cannot be written.

@@ -13,7 +13,8 @@ pub struct Sizes {
     pub kills_in_turn: (usize, Duration),
     /// Transfers that must succeed under each of these leaders, and after each other fault.
     pub transfers: (usize, usize),
-    /// Clients that transfer money. They keep the machine busy, but leave time for the tests that run beside theirs.
+    /// Clients that transfer money. They keep the machine busy, but leave time for the tests that run beside
+    /// theirs.
     pub clients: usize,
     /// Transactions that are decided while their participant is down.
     pub in_doubt: usize,
@@ -41,7 +42,8 @@ pub struct Sizes {
     pub retry_backoff: Duration,
     /// How long a stopping node still takes requests (`node.drain_delay`).
     pub drain_delay: &'static str,
-    /// The Raft profile, as a setting, for tests that are not about elections. Rare heartbeats leave the processors to others.
+    /// The Raft profile, as a setting, for tests that are not about elections. Rare heartbeats leave the
+    /// processors to others.
     pub calm_profile: &'static str,
     /// Messages accepted before each fault.
     pub between: usize,
@@ -73,7 +75,8 @@ pub struct Sizes {
     pub large_messages: usize,
     /// Size of a small volume in megabytes, and the number of 0.9 MB messages that pass through it.
     pub volume: (usize, usize),
-    /// Size of a volume with default settings, and how much passes through it, in megabytes; and how many messages a second.
+    /// Size of a volume with default settings, and how much passes through it, in megabytes; and how many
+    /// messages a second.
     pub history: (usize, usize, usize),
     /// Size of a volume that open messages fill to 60 %, in megabytes.
     pub full_volume: usize,
@@ -83,7 +86,8 @@ pub struct Sizes {
     pub soak_pace: Duration,
     /// Messages of 2 KB that wait in its store from the first fault to the last.
     pub soak_backlog: usize,
-    /// Whether a test that breaks no server starts its own all the same, instead of using those that all tests share.
+    /// Whether a test that breaks no server starts its own all the same, instead of using those that all
+    /// tests share.
     pub own_servers: bool,
     /// Whether a target and each server fail in every way with every store.
     pub all_fault_kinds: bool,

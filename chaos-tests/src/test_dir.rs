@@ -10,7 +10,8 @@ use parking_lot::{Mutex, MutexGuard};
 /// How many warnings and errors of each log are shown when a test fails.
 const SHOWN_LINES: usize = 40;
 
-/// A folder below the build's target folder. Unless the test [passes](TestDir::pass), the folder stays and its logs are shown.
+/// A folder below the build's target folder. Unless the test [passes](TestDir::pass), the folder stays and
+/// its logs are shown.
 #[derive(Debug)]
 pub struct TestDir {
     path: PathBuf,
@@ -78,8 +79,8 @@ impl TestDir {
 
 impl Drop for TestDir {
     fn drop(&mut self) {
-        // The test's own message comes after the logs, so that it is the last part to be cut off. Nothing here may hide it.
-        // The next run clears a folder that stays.
+        // The test's own message comes after the logs, so that it is the last part to be cut off. Nothing
+        // here may hide it. The next run clears a folder that stays.
         let _ = if self.passed { fs::remove_dir_all(&self.path) } else { show_logs(&self.path) };
     }
 }
@@ -112,7 +113,8 @@ fn show_logs(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a line matters: a warning, an error, or a line that is not a log line, such as the reason for an exit.
+/// Whether a line matters: a warning, an error, or a line that is not a log line, such as the reason for an
+/// exit.
 fn is_relevant(line: &str) -> bool {
     !["DEBUG", "INFO", "TRACE"].iter().any(|level| line.contains(&format!("\"level\":\"{level}\"")))
 }

@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-/// The least and the longest pause between two checks. In between, a pause is as long as the check before it took, and longer
-/// after a slow check: that one started a process in a container, and must not take the processors from what it waits for.
+/// The least and the longest pause between two checks. In between, a pause is as long as the check before it
+/// took, and longer after a slow check: that one started a process in a container, and must not take the
+/// processors from what it waits for.
 const POLL_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// A check that takes this long is slow. The pause after it is three times as long as the check.

@@ -1,15 +1,17 @@
 //! A participant of distributed transactions in about a page: a bank, whose accounts a transaction changes.
 //!
-//! The table `branch` and the three functions `prepare`, `settle` and `resolve_in_doubt` are all that the contract requires of a
-//! participant; the accounts stand for your own work. `message-hub participant check URL` tests everything.
+//! The table `branch` and the three functions `prepare`, `settle` and `resolve_in_doubt` are all that the
+//! contract requires of a participant; the accounts stand for your own work.
+//! `message-hub participant check URL` tests everything.
 //!
 //! ```text
 //! cargo run --example participant -- --listen 127.0.0.1:9001 --account alice=100 --account bob=0
 //! message-hub services register bank http://127.0.0.1:9001
 //! ```
 //!
-//! Each participant gets its work in metadata of its own: `{"account": "alice", "amount": -5}`. Without that it looks into the
-//! transaction's metadata, which names the work of each branch: `{"from": {"account": "alice", "amount": -5}, "to": …}`.
+//! Each participant gets its work in metadata of its own: `{"account": "alice", "amount": -5}`. Without that
+//! it looks into the transaction's metadata, which names the work of each branch:
+//! `{"from": {"account": "alice", "amount": -5}, "to": …}`.
 //!
 //! Its SQL is the same for SQLite and PostgreSQL: `--database postgres://…` keeps the accounts there.
 
@@ -67,7 +69,8 @@ struct Args {
     /// Opens an account, unless it exists: NAME=BALANCE.
     #[arg(long)]
     account: Vec<String>,
-    /// Share of the hub's calls that fail on purpose, 0 to 1: half of them before, half after the work was done.
+    /// Share of the hub's calls that fail on purpose, 0 to 1: half of them before, half after the work was
+    /// done.
     #[arg(long, default_value_t = 0.0)]
     failure_rate: f64,
 }
@@ -120,7 +123,8 @@ fn now() -> i64 {
     seconds(SystemTime::now())
 }
 
-/// The state of a branch, and whether a caller of a later epoch has asked before. If so, this caller is outdated.
+/// The state of a branch, and whether a caller of a later epoch has asked before. If so, this caller is
+/// outdated.
 async fn read_branch(db: &mut AnyConnection, branch: &Branch) -> sqlx::Result<Option<(String, bool)>> {
     let sql = "UPDATE branch SET epoch = CASE WHEN epoch > $3 THEN epoch ELSE $3 END \
                WHERE tx_id = $1 AND branch_id = $2 RETURNING state, epoch";
@@ -129,7 +133,8 @@ async fn read_branch(db: &mut AnyConnection, branch: &Branch) -> sqlx::Result<Op
     Ok(found.map(|(state, epoch)| (state, epoch > branch.epoch)))
 }
 
-/// Fails if another call has written the row meanwhile: this call then changes nothing, and the hub asks again.
+/// Fails if another call has written the row meanwhile: this call then changes nothing, and the hub asks
+/// again.
 async fn insert(db: &mut AnyConnection, branch: &Branch, state: &str, work: &Work) -> sqlx::Result<()> {
     sqlx::query("INSERT INTO branch VALUES ($1, $2, $3, $4, $5, $6, $7)")
         .bind(&branch.transaction)
@@ -162,8 +167,8 @@ async fn prepare(
     Ok(answer)
 }
 
-/// Reserves the branch's part: money that leaves an account is gone from now on. A no also leaves a row, so that a repeat gets
-/// the same answer.
+/// Reserves the branch's part: money that leaves an account is gone from now on. A no also leaves a row, so
+/// that a repeat gets the same answer.
 async fn vote(db: &mut AnyConnection, branch: &Branch, request: &PrepareRequest) -> sqlx::Result<Reply> {
     let named = request.own_metadata.as_ref().or_else(|| request.metadata.get(&branch.id)).cloned();
     let Ok(work) = named.map_or_else(|| Ok(Work::default()), serde_json::from_value::<Work>) else {
@@ -215,7 +220,8 @@ async fn status(State(bank): State<Bank>, branch: Branch) -> Result<Response, Da
     Ok(state.map_or_else(|| UNKNOWN.into_response(), |state| state_reply(&state).into_response()))
 }
 
-/// A participant that voted yes never decides alone. After the deadline it asks for the decision, for as long as it takes.
+/// A participant that voted yes never decides alone. After the deadline it asks for the decision, for as long
+/// as it takes.
 async fn resolve_in_doubt(bank: &Bank) -> anyhow::Result<()> {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -231,8 +237,8 @@ async fn resolve_in_doubt(bank: &Bank) -> anyhow::Result<()> {
                 Ok(Some(outcome @ ("committed" | "aborted"))) => drop(settle(bank, &branch, outcome).await),
                 // Not decided yet.
                 Ok(_) => {}
-                // Most important is a 404: the hub does not know the transaction. The branch stays prepared until an operator has
-                // checked it.
+                // Most important is a 404: the hub does not know the transaction. The branch stays prepared
+                // until an operator has checked it.
                 Err(error) => {
                     writeln!(std::io::stderr(), "{} {} is open: {error}", branch.transaction, branch.id)?;
                 }

@@ -14,7 +14,8 @@ use url::Url;
 
 use super::{Failure, yaml};
 
-/// The most bytes of a file that is read whole, and of one message in a file. The hub takes no more in a request.
+/// The most bytes of a file that is read whole, and of one message in a file. The hub takes no more in a
+/// request.
 pub(crate) const MAX_INPUT_BYTES: usize = 16 << 20;
 
 /// Base URLs, separated by commas; none in an empty variable.
@@ -70,8 +71,8 @@ pub(crate) fn saturate(number: u64) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-/// The path, with the home folder in place of `~` or `$HOME`. Read every path of the command line with this: the shell does not
-/// replace `~` in `--data=~/hub`.
+/// The path, with the home folder in place of `~` or `$HOME`. Read every path of the command line with this:
+/// the shell does not replace `~` in `--data=~/hub`.
 pub(crate) fn expand_path(typed: &Path) -> Result<PathBuf, Failure> {
     let Some(text) = typed.to_str() else { return Ok(typed.to_owned()) };
     let home = std::env::var("HOME").ok();

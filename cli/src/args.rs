@@ -183,8 +183,9 @@ impl ClientArgs {
         if self.applies("urls") { Addresses::all(&self.urls) } else { Vec::new() }
     }
 
-    /// Whether to use the value of an option. If the command line names a context, the variables MESSAGE_HUB_URL,
-    /// MESSAGE_HUB_TOKEN, MESSAGE_HUB_TOKEN_FILE and MESSAGE_HUB_CA_FILE are ignored: they may belong to another cluster.
+    /// Whether to use the value of an option. If the command line names a context, the variables
+    /// MESSAGE_HUB_URL, MESSAGE_HUB_TOKEN, MESSAGE_HUB_TOKEN_FILE and MESSAGE_HUB_CA_FILE are ignored: they
+    /// may belong to another cluster.
     fn applies(&self, option: &str) -> bool {
         let is_elsewhere = self.typed.contains("urls") && !Addresses::all(&self.urls).is_empty();
         let names_context = self.typed.contains("context") && self.context_name().is_some() && !is_elsewhere;
@@ -195,7 +196,8 @@ impl ClientArgs {
         self.context.as_deref().filter(|name| !name.is_empty())
     }
 
-    /// The context to use; `None` if an address is given. So the token of a context only goes to its own cluster.
+    /// The context to use; `None` if an address is given. So the token of a context only goes to its own
+    /// cluster.
     fn context(&self) -> Result<Option<Context>, Failure> {
         if !self.urls().is_empty() {
             return Ok(None);
@@ -214,7 +216,8 @@ impl ClientArgs {
         self.token_file_with(self.context()?.as_ref())
     }
 
-    /// What is typed comes before the environment, and that before the context. Within each, a token comes before a file.
+    /// What is typed comes before the environment, and that before the context. Within each, a token comes
+    /// before a file.
     fn token_file_with(&self, context: Option<&Context>) -> Result<Option<PathBuf>, Failure> {
         let given =
             arg_parsers::optional_path(self.token_file.as_deref().filter(|_| self.applies("token_file")))?;

@@ -30,11 +30,11 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Save the running cluster: services with their secrets, breakers, transactions, and the messages unless a database has
-    /// them.
+    /// Save the running cluster: services with their secrets, breakers, transactions, and the messages unless
+    /// a database has them.
     ///
-    /// The backup holds everything that was accepted before it began. `--timeout` limits how long the node may be silent, not the
-    /// whole backup.
+    /// The backup holds everything that was accepted before it began. `--timeout` limits how long the node
+    /// may be silent, not the whole backup.
     Save {
         /// The new file; `-` writes to standard output. Keep it like a password: it holds signing secrets.
         #[arg(value_name = "FILE")]
@@ -42,7 +42,8 @@ enum Command {
         /// Replace the file if there is one.
         #[arg(long)]
         force: bool,
-        /// Leave out the finished messages that nothing needs. Open messages, dead letters and idempotency keys stay.
+        /// Leave out the finished messages that nothing needs. Open messages, dead letters and idempotency
+        /// keys stay.
         #[arg(long)]
         without_history: bool,
     },
@@ -155,7 +156,8 @@ fn open(file: &Path, scratch: &Path) -> Result<File, Failure> {
     spool().map_err(|error| io_failure(format!("cannot copy the backup into {}", scratch.display()), error))
 }
 
-/// Why a file cannot be opened. The cause is its name or its permissions, so this is wrong use, and no error of a node's disk.
+/// Why a file cannot be opened. The cause is its name or its permissions, so this is wrong use, and no error
+/// of a node's disk.
 fn describe_open_error(file: &Path, error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::NotFound {
         format!("there is no file {}", file.display())

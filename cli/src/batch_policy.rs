@@ -55,7 +55,8 @@ pub(crate) fn atomic_results(problem: &Problem, count: usize) -> Option<Vec<Valu
     (is_batch_refusal(problem) && results.len() == count).then(|| results.clone())
 }
 
-/// The problem of each of the `count` messages that has one; `None` if the response does not match the request.
+/// The problem of each of the `count` messages that has one; `None` if the response does not match the
+/// request.
 pub(crate) fn parse_results(results: Vec<Value>, count: usize) -> Option<Vec<Option<Problem>>> {
     if results.len() != count {
         return None;

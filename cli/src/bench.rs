@@ -58,8 +58,8 @@ struct ClusterArgs {
     /// Any setting, for every node; may be given several times.
     #[arg(long, global = true, value_name = "SECTION.KEY=VALUE")]
     set: Vec<String>,
-    /// PostgreSQL as the message store of the nodes. The measured messages stay in it, except with `compare`, which
-    /// creates and removes a database of its own on that server.
+    /// PostgreSQL as the message store of the nodes. The measured messages stay in it, except with `compare`,
+    /// which creates and removes a database of its own on that server.
     #[arg(long, global = true, value_name = "URL")]
     database_url: Option<SecretString>,
     /// RabbitMQ as the delivery queue of the nodes, beside --database-url.
@@ -80,7 +80,8 @@ struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    /// `compare` starts clusters of its own, some of one node and some of three, all with the default settings.
+    /// `compare` starts clusters of its own, some of one node and some of three, all with the default
+    /// settings.
     fn check_for_compare(&self) -> Result<(), Failure> {
         let given = [
             ("--nodes", self.nodes.is_some()),
@@ -135,7 +136,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// The result of `work`; `None` if it is stopped before it ends. Nodes that it has started then end, and their data goes.
+/// The result of `work`; `None` if it is stopped before it ends. Nodes that it has started then end, and
+/// their data goes.
 async fn unless_stopped<T>(stop: &mut dev::ShutdownSignal, work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         done = work => Some(done),
@@ -209,8 +211,8 @@ async fn measure(
     Ok(())
 }
 
-/// Removes the services of the measurement from a cluster that is not our own, and names those that stay. Another stop ends
-/// this at once.
+/// Removes the services of the measurement from a cluster that is not our own, and names those that stay.
+/// Another stop ends this at once.
 async fn clean_up(
     harness: &Harness,
     options: &HarnessOptions,

@@ -25,8 +25,8 @@ pub(super) enum Command {
         /// How long the receiver takes for each message [default: no time].
         #[arg(long, value_parser = time_args::parse_duration, value_name = "DURATION")]
         handler_time: Option<Duration>,
-        /// How many messages the receiver handles at a time, for all targets together. Without --rate, it gets a quarter more
-        /// messages than it can take [default: any number].
+        /// How many messages the receiver handles at a time, for all targets together. Without --rate, it
+        /// gets a quarter more messages than it can take [default: any number].
         #[arg(long, requires = "handler_time", value_parser = clap::value_parser!(u16).range(1..), value_name = "N")]
         workers: Option<u16>,
     },
@@ -96,7 +96,8 @@ pub(super) enum Command {
         #[arg(long, default_value = "30s", value_parser = time_args::parse_duration, value_name = "DURATION")]
         quiet: Duration,
     },
-    /// Fills the nodes with history; measures a restart, an absence, the replacement of a node and a backup, under load.
+    /// Fills the nodes with history; measures a restart, an absence, the replacement of a node and a backup,
+    /// under load.
     Aged {
         /// Size of each node's database. The disk needs room for one more, and for the logs.
         #[arg(long, default_value = "500MB", value_parser = hub_core::parse::size, value_name = "SIZE")]

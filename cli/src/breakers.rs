@@ -460,8 +460,8 @@ mod tests {
         assert_eq!(description(&["show", "a"], "open"), None, "all is shown");
     }
 
-    /// Takes an answer as the hub sends it: every column must find a value, and none may be an object or a list, which the table
-    /// would show as JSON.
+    /// Takes an answer as the hub sends it: every column must find a value, and none may be an object or a
+    /// list, which the table would show as JSON.
     #[test]
     fn what_is_shown_is_plain() {
         let counts = json!({"calls": 9, "failures": 2, "slow": 1, "consecutive": 0});

@@ -21,8 +21,8 @@ pub(super) struct Args {
     /// The folder of the authority and all certificates; created if there is none.
     #[arg(long, default_value = "certs", value_name = "DIR")]
     out: PathBuf,
-    /// A node: all names and addresses that clients call it by, separated by commas; repeat it for each node. `localhost`,
-    /// 127.0.0.1 and ::1 are always added.
+    /// A node: all names and addresses that clients call it by, separated by commas; repeat it for each node.
+    /// `localhost`, 127.0.0.1 and ::1 are always added.
     #[arg(long = "node", required = true, num_args = 1.., value_name = "NAME_OR_ADDRESS,…")]
     nodes: Vec<String>,
     #[command(flatten)]

@@ -39,7 +39,8 @@ enum Command {
         #[arg(long, value_name = "ID", value_parser = parse_node_id, add = ArgValueCompleter::new(completers::nodes))]
         to: Option<u64>,
     },
-    /// Remove a node for good. It cannot join again with its data. A live node hands over its leaderships first.
+    /// Remove a node for good. It cannot join again with its data. A live node hands over its leaderships
+    /// first.
     Remove {
         /// The node.
         #[arg(value_name = "ID", value_parser = parse_node_id, add = ArgValueCompleter::new(completers::nodes))]
@@ -49,11 +50,13 @@ enum Command {
     Recover(recover::Args),
     /// Show how far an upgrade is, or finish it.
     Upgrade {
-        /// Let the nodes use the new version's formats. After that, no node can go back to the version before.
+        /// Let the nodes use the new version's formats. After that, no node can go back to the version
+        /// before.
         #[arg(long)]
         finish: bool,
     },
-    /// Start deliveries and health checks of a cluster that was restored from a backup, or acknowledge a data loss.
+    /// Start deliveries and health checks of a cluster that was restored from a backup, or acknowledge a data
+    /// loss.
     Resume,
     /// Check whether a node can stop without the loss of the majority. Exit code 3 if not.
     Quorum {
@@ -171,7 +174,8 @@ async fn set_traffic(client: &Client, call: &str, node: Option<u64>, done: &str)
     Ok(node)
 }
 
-/// The named node, or the one at the first address. If that node does not answer, the command must not apply to another one.
+/// The named node, or the one at the first address. If that node does not answer, the command must not apply
+/// to another one.
 async fn resolve_node(client: &Client, node: Option<u64>) -> Result<u64, Failure> {
     if let Some(node) = node {
         return Ok(node);

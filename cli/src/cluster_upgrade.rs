@@ -65,7 +65,8 @@ pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result
     Ok(())
 }
 
-/// Whether the node that answered does not know the formats of one of these versions, and so nothing about the upgrade to it.
+/// Whether the node that answered does not know the formats of one of these versions, and so nothing about
+/// the upgrade to it.
 fn is_outdated<'a>(upgrade: &UpgradeView, mut versions: impl Iterator<Item = &'a str>) -> bool {
     let supported = Formats::supported_by(&upgrade.next_oldest_version);
     versions.any(|version| Formats::supported_by(version) > supported)

@@ -1,4 +1,5 @@
-//! `completions`: prints the scripts for shell completion. In bash, zsh and fish, they also complete names from the cluster.
+//! `completions`: prints the scripts for shell completion. In bash, zsh and fish, they also complete names
+//! from the cluster.
 
 use std::fs::File;
 

@@ -19,8 +19,8 @@ enum Command {
     Default,
     /// Check file, environment and flags, and list every mistake.
     Check(Box<ServeFlags>),
-    /// Print the settings as `serve` would read them now, where each came from, and which ones change without a restart; secrets
-    /// are left out.
+    /// Print the settings as `serve` would read them now, where each came from, and which ones change without
+    /// a restart; secrets are left out.
     Show(Box<ServeFlags>),
 }
 
@@ -36,7 +36,8 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// Reads the settings from all their sources. Reports every mistake, and warns of every value that may be one.
+/// Reads the settings from all their sources. Reports every mistake, and warns of every value that may be
+/// one.
 pub(super) fn load(flags: &ServeFlags) -> Result<config::Loaded, Failure> {
     let loaded = load_from(&flags.inputs())?;
     for warning in &loaded.warnings {

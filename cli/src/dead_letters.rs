@@ -80,7 +80,8 @@ struct Selection {
     /// Only dead letters for which the target gave exactly this reason; `none` for those without one.
     #[arg(long, group = "filter", value_name = "TEXT", allow_hyphen_values = true)]
     target_reason: Option<String>,
-    /// Only those that were given up for this reason: gone, rejected, exhausted, too_old, no_target, backlog_full.
+    /// Only those that were given up for this reason: gone, rejected, exhausted, too_old, no_target,
+    /// backlog_full.
     #[arg(long, value_name = "REASON", conflicts_with = "ids")]
     dead_reason: Option<String>,
     /// All dead letters.
@@ -234,8 +235,8 @@ async fn call_each(
     worst.map_or(Ok(()), |exit| Err(Failure::Reported(exit)))
 }
 
-/// The exit code that matters more to a script. An unknown outcome matters most, then an unreachable hub; a refusal matters
-/// least.
+/// The exit code that matters more to a script. An unknown outcome matters most, then an unreachable hub; a
+/// refusal matters least.
 fn worse(one: Exit, other: Exit) -> Exit {
     let rank = |exit: Exit| match exit {
         Exit::Ok => 0,

@@ -38,7 +38,8 @@ pub(super) struct Args {
     /// How many nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "N")]
     nodes: u8,
-    /// First REST port. Each further node takes the next one, and the ports between nodes are 100 higher. 0 takes free ports.
+    /// First REST port. Each further node takes the next one, and the ports between nodes are 100 higher. 0
+    /// takes free ports.
     #[arg(long, default_value_t = 8200, value_name = "BASE")]
     port: u16,
     /// Serve REST on this address, such as 0.0.0.0 for containers. Calls still need a token.
@@ -164,7 +165,8 @@ fn warn_if_context_is_current() -> bool {
     true
 }
 
-/// The key for clusters in temporary folders. `dev` also runs where it cannot be kept, such as in a read-only container.
+/// The key for clusters in temporary folders. `dev` also runs where it cannot be kept, such as in a read-only
+/// container.
 fn user_key() -> Option<SecretString> {
     let load = || anyhow::Ok(load_or_create_key(&config_folder().context("HOME is not set")?, "dev.key")?);
 

@@ -1,8 +1,9 @@
-//! How clients without an address and a token find the `dev` that their user runs. The SDKs read the same files.
+//! How clients without an address and a token find the `dev` that their user runs. The SDKs read the same
+//! files.
 //!
-//! `dev` holds the named pipe `dev.pipe` open from its start, and writes its URLs and its token to `dev.json` once the
-//! nodes are ready. The kernel closes the pipe however the process ends, so a pipe without a reader proves that
-//! `dev.json` is stale. A process id would not: it can be reused, or belong to a zombie.
+//! `dev` holds the named pipe `dev.pipe` open from its start, and writes its URLs and its token to `dev.json`
+//! once the nodes are ready. The kernel closes the pipe however the process ends, so a pipe without a reader
+//! proves that `dev.json` is stale. A process id would not: it can be reused, or belong to a zombie.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -54,7 +55,8 @@ pub(crate) struct DiscoveryFiles {
 }
 
 impl DiscoveryFiles {
-    /// Tells clients that a `dev` is starting. Fails if another one runs, whose clients must not move to this one.
+    /// Tells clients that a `dev` is starting. Fails if another one runs, whose clients must not move to this
+    /// one.
     pub(crate) fn begin(folder: PathBuf) -> io::Result<Self> {
         if is_running(&folder) {
             return Err(io::Error::other("they use another `dev`, which is running"));
@@ -90,8 +92,8 @@ pub(crate) fn token() -> io::Result<Option<SecretString>> {
     Ok(find_for_user()?.and_then(DevHub::into_token))
 }
 
-/// The token of the running `dev`, if this node belongs to it. Call this for each request: once `dev` has ended,
-/// another program may listen on its ports.
+/// The token of the running `dev`, if this node belongs to it. Call this for each request: once `dev` has
+/// ended, another program may listen on its ports.
 pub(crate) fn token_for(node: &Url) -> io::Result<Option<SecretString>> {
     config_folder().map_or(Ok(None), |folder| token_in(&folder, node))
 }

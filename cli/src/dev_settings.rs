@@ -1,4 +1,5 @@
-//! The settings that `dev` and `bench` pass to their nodes: those of `--set`, and for `dev` those of its environment.
+//! The settings that `dev` and `bench` pass to their nodes: those of `--set`, and for `dev` those of its
+//! environment.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
@@ -14,7 +15,8 @@ use super::{Failure, arg_parsers, output};
 /// Prefix of the variables that are named after a setting.
 const PREFIX: &str = "MESSAGE_HUB_";
 
-/// Settings that `dev` chooses itself: they differ from node to node, or its own tokens, demo and logs depend on them.
+/// Settings that `dev` chooses itself: they differ from node to node, or its own tokens, demo and logs depend
+/// on them.
 const MANAGED_SETTINGS: [&str; 14] = [
     "node.data",
     "rest.listen",
@@ -32,8 +34,9 @@ const MANAGED_SETTINGS: [&str; 14] = [
     "log.format",
 ];
 
-/// Settings that `--set` cannot change: `dev` and `bench` give each node its own, and sign their tokens with their own key. The
-/// rest of [`MANAGED_SETTINGS`] can be changed on purpose, but must not follow from variables that were meant for other nodes.
+/// Settings that `--set` cannot change: `dev` and `bench` give each node its own, and sign their tokens with
+/// their own key. The rest of [`MANAGED_SETTINGS`] can be changed on purpose, but must not follow from
+/// variables that were meant for other nodes.
 const FIXED_SETTINGS: [&str; 6] =
     ["node.data", "rest.listen", "raft.listen", "auth.secret_key", "auth.secret_key_file", "log.format"];
 
@@ -90,8 +93,8 @@ impl Variables {
     }
 }
 
-/// The setting that a variable holds, and whether its value names a file. The setting is empty if it does not exist: the nodes
-/// then refuse the variable, and suggest the right name.
+/// The setting that a variable holds, and whether its value names a file. The setting is empty if it does not
+/// exist: the nodes then refuse the variable, and suggest the right name.
 fn setting_of_variable(name: &str) -> Option<(String, bool)> {
     // Nodes also accept single underscores, and the proxy variables in lower case.
     let mut flat = name.replace("__", "_");
@@ -112,8 +115,8 @@ fn setting_of_variable(name: &str) -> Option<(String, bool)> {
     matched.or_else(|| looks_like_one().then(|| (String::new(), false)))
 }
 
-/// The settings of `--set` for nodes in folders of their own: relative paths become absolute. Leaves out those that have no
-/// effect.
+/// The settings of `--set` for nodes in folders of their own: relative paths become absolute. Leaves out
+/// those that have no effect.
 pub(super) fn for_nodes(set: &[String]) -> Result<Vec<String>, Failure> {
     set.iter().filter(|setting| !is_fixed(setting)).map(|setting| for_node(setting)).collect()
 }

@@ -1,4 +1,5 @@
-//! `doctor`: checks everything that a node needs. Prints one line for each part, with the cure if something is wrong.
+//! `doctor`: checks everything that a node needs. Prints one line for each part, with the cure if something
+//! is wrong.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,8 +16,8 @@ use super::{Exit, Failure, Output, health};
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Look at everything a node with these settings needs: its folder, its peers, the servers it uses. Nothing is changed. Exit
-/// code 1 if a node could not work so.
+/// Look at everything a node with these settings needs: its folder, its peers, the servers it uses. Nothing
+/// is changed. Exit code 1 if a node could not work so.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(flatten)]
@@ -54,7 +55,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if findings.iter().any(Finding::is_failing) { Err(Failure::Reported(Exit::Failed)) } else { Ok(()) }
 }
 
-/// Only a running node knows whether its database is the current one, whether its writes end, and how far away its peers are.
+/// Only a running node knows whether its database is the current one, whether its writes end, and how far
+/// away its peers are.
 async fn ask_running_node(folder: &Path, authorities: Option<Vec<u8>>) -> Option<Finding> {
     let url = Endpoints::read(folder)?.rest_url.parse().ok()?;
     let client = Options { urls: vec![url], token: None, timeout: NODE_TIMEOUT, authorities }.build().ok()?;

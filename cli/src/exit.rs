@@ -40,8 +40,8 @@ pub(crate) enum Failure {
     /// The same, for a command with --idempotency-key, which can be repeated safely with the same key.
     #[error(transparent)]
     Idempotent(client::Error),
-    /// The same, for a command that names no node, and so is about the one at the first address. No other node can answer for
-    /// it.
+    /// The same, for a command that names no node, and so is about the one at the first address. No other
+    /// node can answer for it.
     #[error(transparent)]
     DefaultNode(client::Error),
     /// The arguments do not fit together.

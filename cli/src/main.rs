@@ -1,4 +1,5 @@
-//! The `message-hub` binary: one file for each command, one that prints, and one that turns failures into exit codes.
+//! The `message-hub` binary: one file for each command, one that prints, and one that turns failures into
+//! exit codes.
 
 mod access;
 mod allocator;
@@ -173,8 +174,9 @@ fn main() -> ExitCode {
     }
 }
 
-/// Reads the command line. The usage line of clap's errors lists every option that has a value, even one from the environment,
-/// as if you had to give it. So this line comes from a second reading, without the environment.
+/// Reads the command line. The usage line of clap's errors lists every option that has a value, even one from
+/// the environment, as if you had to give it. So this line comes from a second reading, without the
+/// environment.
 fn parse(line: &[OsString]) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(line).map_err(|mut error| {
         let typed = without_env(Cli::command()).try_get_matches_from(line).err();
@@ -186,7 +188,8 @@ fn parse(line: &[OsString]) -> Result<Cli, clap::Error> {
     })
 }
 
-/// The same command without the environment. It does not check values, since the checks would print their warnings again.
+/// The same command without the environment. It does not check values, since the checks would print their
+/// warnings again.
 fn without_env(command: clap::Command) -> clap::Command {
     let plain = |arg: Arg| arg.env(None::<&str>).value_parser(None::<ValueParser>);
     command.mut_args(plain).mut_subcommands(without_env)
@@ -231,8 +234,8 @@ fn run(command: Command) -> Result<(), Failure> {
     }
 }
 
-/// Runs everything on this thread. Child processes that must die with their parent die with the *thread* that started them. The
-/// load generator also leaves the other cores to the nodes.
+/// Runs everything on this thread. Child processes that must die with their parent die with the *thread* that
+/// started them. The load generator also leaves the other cores to the nodes.
 fn block_on<F: Future<Output = Result<(), Failure>>>(work: F) -> Result<(), Failure> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::failed)?;

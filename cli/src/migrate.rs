@@ -14,8 +14,8 @@ use serde_json::json;
 use super::args::OutputArgs;
 use super::{Failure, Output, config, time_args};
 
-/// Bring the database at DATABASE_URL up to date. Each node does that when it starts. Use this command if the node's user may not
-/// change the tables, or to do it beforehand. Running it again changes nothing.
+/// Bring the database at DATABASE_URL up to date. Each node does that when it starts. Use this command if the
+/// node's user may not change the tables, or to do it beforehand. Running it again changes nothing.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// Configuration file [default: message-hub.toml, if it exists]

@@ -51,8 +51,8 @@ impl Output {
         self.format == Format::Table
     }
 
-    /// Whether people see the output at once. If not, a script may read it, even as a table: print the data there, too, and not
-    /// only a note.
+    /// Whether people see the output at once. If not, a script may read it, even as a table: print the data
+    /// there, too, and not only a note.
     pub(crate) fn is_on_screen(self) -> bool {
         self.is_table() && std::io::stdout().is_terminal()
     }
@@ -184,7 +184,8 @@ fn table<'a>(
     table.trim_fmt()
 }
 
-/// An item of a list on one line. A line break in a value becomes a space: what follows it would look like another item.
+/// An item of a list on one line. A line break in a value becomes a space: what follows it would look like
+/// another item.
 fn row(item: &Value, columns: &[Column]) -> Vec<String> {
     columns.iter().map(|(_, pointer)| cell(item.pointer(pointer)).replace('\n', " ")).collect()
 }
@@ -209,8 +210,8 @@ pub(crate) fn is_stdout_closed() -> bool {
     STDOUT_CLOSED.load(Ordering::Relaxed)
 }
 
-/// Prints data: one document or text, with a line end. It is no failure if the reader stops early (`| head`): the command
-/// finishes its work, and its exit code says how that went.
+/// Prints data: one document or text, with a line end. It is no failure if the reader stops early (`| head`):
+/// the command finishes its work, and its exit code says how that went.
 pub(crate) fn print(data: &[u8]) -> Result<(), Failure> {
     if is_stdout_closed() {
         return Ok(());
@@ -254,7 +255,8 @@ pub(crate) fn report_declined() -> Failure {
     Failure::Reported(Exit::Refused)
 }
 
-/// The error of a call without its reference to `errors`: what this field of the answer holds is in the lines below.
+/// The error of a call without its reference to `errors`: what this field of the answer holds is in the lines
+/// below.
 pub(crate) fn strip_errors_hint(error: &str) -> String {
     error.replace("; see `errors`", "")
 }
@@ -300,8 +302,8 @@ fn print_with_remedy(failure: &Failure, given: Option<&str>) {
 
 /// What to change on the command line.
 fn remedy(failure: &Failure, error: &Error, message: &str) -> Option<&'static str> {
-    // The first three texts are the TLS library's: for a private authority, for another one of the same name, and for an answer
-    // without TLS.
+    // The first three texts are the TLS library's: for a private authority, for another one of the same name,
+    // and for an answer without TLS.
     if message.contains("UnknownIssuer") || message.contains("BadSignature") {
         Some("name the authority of the node's certificate with --ca-file, or in MESSAGE_HUB_CA_FILE")
     } else if message.contains("InvalidContentType") {
@@ -332,7 +334,8 @@ fn lacks_hub_or_token(error: &Error) -> bool {
         || error.problem().is_some_and(|problem| problem.status == 401)
 }
 
-/// Whether the URL seems to lead to another program. Refusals of another kind can also come from a proxy in front of the hub.
+/// Whether the URL seems to lead to another program. Refusals of another kind can also come from a proxy in
+/// front of the hub.
 fn is_foreign_response(error: &Error) -> bool {
     let is_foreign =
         |problem: &Problem| problem.code.is_empty() && matches!(problem.status, 300..=399 | 404 | 405);

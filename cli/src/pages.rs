@@ -46,8 +46,8 @@ pub(crate) async fn read_at_least<T: DeserializeOwned>(
     }
 }
 
-/// Shows one page of `limit` items, and returns how many it has. While the hub's search runs out of time, this asks again, and
-/// shows how far it has got. Ctrl-C shows what is found so far.
+/// Shows one page of `limit` items, and returns how many it has. While the hub's search runs out of time,
+/// this asks again, and shows how far it has got. Ctrl-C shows what is found so far.
 pub(crate) async fn show_search(
     client: &Client,
     output: Output,

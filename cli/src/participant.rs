@@ -29,8 +29,9 @@ enum Command {
 
 /// Call a participant as the hub would, and find out what it does wrong.
 ///
-/// The check prepares, commits and rolls back transactions of its own, each with one branch, `check`. Use a participant with test
-/// data. The check sees only answers, not whether a repeated call changes the data twice. Exit code 1 if it finds a mistake.
+/// The check prepares, commits and rolls back transactions of its own, each with one branch, `check`. Use a
+/// participant with test data. The check sees only answers, not whether a repeated call changes the data
+/// twice. Exit code 1 if it finds a mistake.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Example: message-hub participant check http://127.0.0.1:9001 --restart-command 'systemctl restart bank'"
@@ -61,7 +62,8 @@ struct Check {
     restart: bool,
 }
 
-/// Reads a signing secret; an empty variable holds none. Refuses anything else, since the calls would go out unsigned.
+/// Reads a signing secret; an empty variable holds none. Refuses anything else, since the calls would go out
+/// unsigned.
 fn parse_signing_secret(text: &str) -> Result<SecretString, String> {
     use base64::Engine as _;
     let secret = parse::value(text);

@@ -1,4 +1,5 @@
-//! `queues`: shows, creates and empties the broker's queues directly. The hub also creates them itself when it needs them.
+//! `queues`: shows, creates and empties the broker's queues directly. The hub also creates them itself when
+//! it needs them.
 
 use std::path::PathBuf;
 
@@ -43,8 +44,8 @@ enum Command {
         /// The services [default: all that are registered, as a node lists them].
         services: Vec<ServiceName>,
     },
-    /// Empty a service's queue. No message is lost: within half a minute, the hub publishes everything again that still has to be
-    /// delivered.
+    /// Empty a service's queue. No message is lost: within half a minute, the hub publishes everything again
+    /// that still has to be delivered.
     Purge {
         /// The service.
         service: ServiceName,

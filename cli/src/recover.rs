@@ -1,4 +1,5 @@
-//! `cluster recover`: reports what a damaged or isolated data folder still holds, and makes its node a cluster of one.
+//! `cluster recover`: reports what a damaged or isolated data folder still holds, and makes its node a
+//! cluster of one.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -18,8 +19,8 @@ pub(super) struct Args {
     /// Recover, and accept the losses in the report.
     #[arg(long)]
     accept_loss: bool,
-    /// Recover even though other voters, or something at their addresses, answer. If they are a majority, you end up with two
-    /// clusters.
+    /// Recover even though other voters, or something at their addresses, answer. If they are a majority, you
+    /// end up with two clusters.
     #[arg(long, requires = "accept_loss")]
     others_answer: bool,
     /// The node's data folder [default: as `serve` has it]

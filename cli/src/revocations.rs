@@ -37,7 +37,8 @@ enum Command {
     Add {
         #[command(flatten)]
         revocation: RevocationArgs,
-        /// Only the subject's tokens issued until this time (RFC 3339), to repeat a revocation after a restore.
+        /// Only the subject's tokens issued until this time (RFC 3339), to repeat a revocation after a
+        /// restore.
         #[arg(long, value_name = "TIME", conflicts_with_all = ["token_id", "file"], value_parser = time_args::parse_timestamp)]
         issued_until: Option<Timestamp>,
     },

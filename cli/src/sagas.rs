@@ -150,7 +150,8 @@ enum Command {
     Resolve {
         #[command(flatten)]
         saga: SagaArg,
-        /// done: the stuck action or compensation has happened. failed: the pivot has not, so the saga compensates.
+        /// done: the stuck action or compensation has happened. failed: the pivot has not, so the saga
+        /// compensates.
         #[arg(long, value_parser = one_of::<SagaResolution>(SagaResolution::WORDS))]
         outcome: SagaResolution,
         /// What you have done or found.

@@ -119,7 +119,8 @@ struct SetArgs {
 #[derive(Debug, clap::Args, Serialize)]
 #[command(group(ArgGroup::new("when").required(true)))]
 struct TimingArgs {
-    /// Minute, hour, day of month, month and day of week, in quotes; or @hourly, @daily, @weekly, @monthly, @yearly.
+    /// Minute, hour, day of month, month and day of week, in quotes; or @hourly, @daily, @weekly, @monthly,
+    /// @yearly.
     #[arg(long, group = "when", value_name = "EXPRESSION")]
     cron: Option<String>,
     /// The time zone of --cron, e.g. Europe/Berlin [default: as before, or UTC].

@@ -16,7 +16,8 @@ pub(super) fn parse_timestamp(text: &str) -> Result<Timestamp, String> {
     text.parse().map_err(|_| "is not an RFC 3339 time such as 2026-11-23T09:00:00Z".to_owned())
 }
 
-/// A duration: `90s`, `15m`, `2h 30m`, `7d`; a bare number is in seconds. Warns of values that may mean something else.
+/// A duration: `90s`, `15m`, `2h 30m`, `7d`; a bare number is in seconds. Warns of values that may mean
+/// something else.
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     let parse::ParsedDuration { length, ambiguity } = parse::duration(text)?;
     if length > MAX_DURATION {

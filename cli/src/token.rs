@@ -29,7 +29,8 @@ pub(super) struct Args {
     /// Its scopes; separated by commas, or repeated.
     #[arg(long, required_unless_present = "manages", value_name = "SCOPE", value_parser = Scopes::parse)]
     scope: Vec<Scopes>,
-    /// The services and topics that it manages, in which * stands for any characters; separated by commas, or repeated.
+    /// The services and topics that it manages, in which * stands for any characters; separated by commas, or
+    /// repeated.
     #[arg(long, value_name = "PATTERN", value_delimiter = ',', value_parser = parse_pattern)]
     manages: Vec<String>,
     /// How long it is valid.
@@ -87,8 +88,8 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
     output::print(claims.sign(&key)?.expose_secret().as_bytes())
 }
 
-/// The key without blanks, quotes and marks around it. Nodes accept tokens signed with it, even if their own settings have the
-/// key with them.
+/// The key without blanks, quotes and marks around it. Nodes accept tokens signed with it, even if their own
+/// settings have the key with them.
 fn normalize_key(text: &str) -> SecretString {
     let key = parse::keys(text).first().copied().unwrap_or_else(|| parse::value(text));
     if key != text {

@@ -78,8 +78,8 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 struct Filter {
-    /// Only in this state: active, preparing, prepared, committing, committed, aborting or aborted; pending for all that have not
-    /// ended.
+    /// Only in this state: active, preparing, prepared, committing, committed, aborting or aborted; pending
+    /// for all that have not ended.
     #[arg(long)]
     status: Option<String>,
     /// Only those in which this service takes part.
@@ -88,7 +88,8 @@ struct Filter {
     /// Only those older than this, in whole seconds.
     #[arg(long, value_parser = time_args::parse_seconds, value_name = "DURATION")]
     older_than: Option<u64>,
-    /// Only those that need you: a participant did not follow the decision. Settle its part by hand, then `resolve` it.
+    /// Only those that need you: a participant did not follow the decision. Settle its part by hand, then
+    /// `resolve` it.
     #[arg(long)]
     stuck: bool,
 }
@@ -99,7 +100,8 @@ struct Filter {
     after_help = "Example: message-hub transactions begin --participant inventory --participant payment --one-shot"
 )]
 struct Begin {
-    /// A registered service that takes part, with the id of its branch if that is not its name; may be given several times.
+    /// A registered service that takes part, with the id of its branch if that is not its name; may be given
+    /// several times.
     #[arg(long, value_parser = parse_participant, value_name = "[ID=]SERVICE")]
     participant: Vec<NewParticipant>,
     /// A JSON object of up to 16 KiB that only this participant is told; may be given once for each.
@@ -129,7 +131,8 @@ impl Begin {
     }
 }
 
-/// The part of an answer to `begin`, `commit` or `rollback` that names the participants that did not follow the decision.
+/// The part of an answer to `begin`, `commit` or `rollback` that names the participants that did not follow
+/// the decision.
 #[derive(Deserialize)]
 struct DecisionResponse {
     id: TransactionId,
@@ -262,7 +265,8 @@ fn next_step(command: &Command, response: &Value) -> Option<String> {
     }
 }
 
-/// Names a transaction that was begun although the call failed: it was rolled back, or its outcome is not known yet.
+/// Names a transaction that was begun although the call failed: it was rolled back, or its outcome is not
+/// known yet.
 fn note_transaction_id(command: &Command, error: &Error) {
     let id = |problem: &Problem| problem.raw.as_ref()?.get("transaction_id")?.as_str().map(str::to_owned);
     if let (Command::Begin(_), Some(id)) = (command, error.problem().and_then(id)) {
@@ -303,7 +307,8 @@ fn show_transaction(output: Output, response: &Answer) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Replaces a technical term for people: the API calls a branch `heuristic` if it did the opposite of the decision.
+/// Replaces a technical term for people: the API calls a branch `heuristic` if it did the opposite of the
+/// decision.
 fn relabel_heuristic(mut transaction: Value) -> Value {
     let branches = transaction.pointer_mut("/participants").and_then(Value::as_array_mut);
     for state in branches.into_iter().flatten().filter_map(|branch| branch.get_mut("state")) {

@@ -1,5 +1,5 @@
-//! What helps if a service is not registered: the name that was probably meant, or the command that registers it. A
-//! deleted topic is created again instead.
+//! What helps if a service is not registered: the name that was probably meant, or the command that registers
+//! it. A deleted topic is created again instead.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -104,7 +104,8 @@ fn remedy(target: &str, names: Vec<String>) -> String {
     }
 }
 
-/// The most similar name, if one is close. The parser of the command line finds it, as it does for a misspelt option.
+/// The most similar name, if one is close. The parser of the command line finds it, as it does for a misspelt
+/// option.
 fn closest_name(typed: &str, names: Vec<String>) -> Option<String> {
     let names = PossibleValuesParser::new(names);
     let error = names.parse_ref(&Command::new("names"), None, OsStr::new(typed)).err()?;

@@ -1,5 +1,5 @@
-//! Prints a list again whenever it changes. Uses long polls where the hub supports them, and otherwise reads the list every
-//! second.
+//! Prints a list again whenever it changes. Uses long polls where the hub supports them, and otherwise reads
+//! the list every second.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ pub(super) struct ListWatch {
 }
 
 impl ListWatch {
-    /// The path of a call that is answered once something has changed since `index`; without an `index`, at once.
+    /// The path of a call that is answered once something has changed since `index`; without an `index`, at
+    /// once.
     fn path_since(&self, index: Option<u64>) -> String {
         let mut path = self.path.clone();
         let Some(index) = index else { return path };
@@ -32,8 +33,8 @@ impl ListWatch {
         path
     }
 
-    /// Shows changes until it is interrupted, nobody reads the output any more, or a node refuses for good. If the cluster does
-    /// not answer, it keeps trying.
+    /// Shows changes until it is interrupted, nobody reads the output any more, or a node refuses for good.
+    /// If the cluster does not answer, it keeps trying.
     pub(super) async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
         let long_poll = client.waiting(LONG_POLL_TIMEOUT);
         let mut response = client.send(Call::get(self.path.clone())).await?;

@@ -3,14 +3,15 @@
 use crate::json;
 use crate::message::Limits;
 
-/// The same for any blanks, order of members, escapes, and notation of numbers. Text that is not JSON stays as it is. Idempotency
-/// keys depend on the result, so it must not change.
+/// The same for any blanks, order of members, escapes, and notation of numbers. Text that is not JSON stays
+/// as it is. Idempotency keys depend on the result, so it must not change.
 #[must_use]
 pub fn canonical(text: &str) -> String {
     rewrite(text, |string| string)
 }
 
-/// Like [`canonical`], and also the same for any line ends within strings, which editors change when they save a file.
+/// Like [`canonical`], and also the same for any line ends within strings, which editors change when they
+/// save a file.
 #[must_use]
 pub fn canonical_with_unix_line_ends(text: &str) -> String {
     rewrite(text, |string| string.replace("\r\n", "\n").replace('\r', "\n"))

@@ -1,5 +1,5 @@
-//! How commands and log entries are encoded: in versioned envelopes, like everything that is kept in the log or in a snapshot, or
-//! sent between nodes.
+//! How commands and log entries are encoded: in versioned envelopes, like everything that is kept in the log
+//! or in a snapshot, or sent between nodes.
 //!
 //! One envelope, big-endian. The checksum covers the header before it and the body.
 //!
@@ -8,7 +8,8 @@
 //! length u32 | CRC32C u32 | body
 //! ```
 //!
-//! A log entry's payload: an envelope with the leader's time, then the envelopes of the commands that share the entry.
+//! A log entry's payload: an envelope with the leader's time, then the envelopes of the commands that share
+//! the entry.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -26,7 +27,8 @@ pub trait Command: Clone + std::fmt::Debug + Send + Sync + Sized + 'static {
     fn encode(&self) -> Envelope;
     /// Decodes every version ever released. `Decoded::Ignorable` for what this node may skip.
     fn decode(envelope: Envelope) -> Result<Decoded<Self>, CodecError>;
-    /// Approximate size of the command in an envelope, without decoding it. A compressed one is larger than its body.
+    /// Approximate size of the command in an envelope, without decoding it. A compressed one is larger than
+    /// its body.
     fn decoded_size(envelope: &Envelope) -> usize {
         envelope.body.len()
     }
@@ -171,7 +173,8 @@ impl Envelope {
 
 /// Encodes a frozen struct with `bincode` 2, variable-length integers.
 pub fn encode_body<T: Serialize>(body: &T) -> Bytes {
-    // Writing to memory fails only for types that bincode cannot write at all; the golden tests write every one of ours.
+    // Writing to memory fails only for types that bincode cannot write at all; the golden tests write every
+    // one of ours.
     bincode::serde::encode_to_vec(body, bincode::config::standard()).map(Bytes::from).unwrap_or_default()
 }
 
@@ -229,7 +232,8 @@ pub fn encode_batch<C: Command>(now: Timestamp, commands: &[Submitted<C>]) -> By
     out.freeze()
 }
 
-/// Approximate size of an entry once it is decoded. What is unreadable does not count: [`decode_batch`] reports it.
+/// Approximate size of an entry once it is decoded. What is unreadable does not count: [`decode_batch`]
+/// reports it.
 pub fn decoded_batch_size<C: Command>(mut bytes: Bytes) -> usize {
     std::iter::from_fn(|| Envelope::read(&mut bytes).ok())
         .map(|(_, envelope)| ENVELOPE_HEADER_LEN + C::decoded_size(&envelope))

@@ -1,8 +1,9 @@
-//! A strict JSON scanner over raw text (RFC 8259): it finds out whether the text is well formed, how deeply it is nested, and
-//! which members the outermost object has.
+//! A strict JSON scanner over raw text (RFC 8259): it finds out whether the text is well formed, how deeply
+//! it is nested, and which members the outermost object has.
 //!
-//! It builds no tree and does not recurse, so hostile depth costs nothing, and the text stays exactly as received. Every
-//! replica checks registrations with it and has to come to the same result, so it does not depend on a library's version.
+//! It builds no tree and does not recurse, so hostile depth costs nothing, and the text stays exactly as
+//! received. Every replica checks registrations with it and has to come to the same result, so it does not
+//! depend on a library's version.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! The domain of the message hub: its types, its state machines and the ports through which it reaches the outside world.
+//! The domain of the message hub: its types, its state machines and the ports through which it reaches the
+//! outside world.
 //!
 //! This crate has no I/O, no clock, no randomness and no async runtime; see `port` for how those come in.
 

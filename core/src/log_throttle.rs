@@ -51,7 +51,8 @@ impl<K: Eq + Hash> LogThrottle<K> {
 }
 
 impl<K: Eq + Hash + Clone> LogThrottle<K> {
-    /// The kinds that have not been reported for a while, and how many events of each were suppressed. Forgets them.
+    /// The kinds that have not been reported for a while, and how many events of each were suppressed.
+    /// Forgets them.
     pub fn take_suppressed(&self, now: Instant) -> Vec<(K, u64)> {
         let mut kinds = self.0.lock();
         let over = |last: &LastLogged| now.saturating_duration_since(last.at) >= LOG_INTERVAL;

@@ -1,7 +1,8 @@
 //! Tells whether the replicas of a state machine have diverged.
 //!
-//! Each machine keeps a rolling hash of the effects of its entries, from the entry on that made it write the formats of 0.4. So
-//! replicas that agree at one index agree at all earlier ones, and those that differ stay different until one gets a snapshot.
+//! Each machine keeps a rolling hash of the effects of its entries, from the entry on that made it write the
+//! formats of 0.4. So replicas that agree at one index agree at all earlier ones, and those that differ stay
+//! different until one gets a snapshot.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -81,7 +82,8 @@ impl ReplicaComparison {
         }
     }
 
-    /// Compares another node's report, now or with its next one. Returns whether two hashes could be compared.
+    /// Compares another node's report, now or with its next one. Returns whether two hashes could be
+    /// compared.
     pub fn compare(&mut self, node: NodeId, report: ReplicaReport) -> bool {
         let applied = self.applied();
         let peer = self.peers.entry(node).or_default();

@@ -1,7 +1,8 @@
 //! W3C trace context: which trace a message belongs to, as stored with the message and sent on.
 //!
-//! It is stored as one text: `traceparent`, followed by another `-` and the `tracestate`, if there is one. Version 00 of
-//! `traceparent` ends with its flags, so a program that does not know `tracestate` reads the first part and ignores the rest.
+//! It is stored as one text: `traceparent`, followed by another `-` and the `tracestate`, if there is one.
+//! Version 00 of `traceparent` ends with its flags, so a program that does not know `tracestate` reads the
+//! first part and ignores the rest.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ pub struct TraceContext<'a> {
 }
 
 impl<'a> TraceContext<'a> {
-    /// The context of these headers; `None` if the `traceparent` is not valid in version 00. An invalid `tracestate` is left out.
+    /// The context of these headers; `None` if the `traceparent` is not valid in version 00. An invalid
+    /// `tracestate` is left out.
     #[must_use]
     pub fn from_headers(parent: &'a str, state: Option<&'a str>) -> Option<Self> {
         is_parent(parent).then(|| Self { parent, state: state.filter(|state| is_state(state)) })
@@ -66,8 +68,8 @@ impl<'a> TraceContext<'a> {
     }
 }
 
-/// The text that is stored for the headers of a request; `None` if its `traceparent` is not valid. Later versions than 00 begin
-/// with the same fields. They are stored as version 00, without what they add.
+/// The text that is stored for the headers of a request; `None` if its `traceparent` is not valid. Later
+/// versions than 00 begin with the same fields. They are stored as version 00, without what they add.
 #[must_use]
 pub fn from_request_headers(parent: &str, state: Option<&str>) -> Option<Arc<str>> {
     if let Some(context) = TraceContext::from_headers(parent, state) {

@@ -134,8 +134,8 @@ fn bind_error(setting: &str, address: SocketAddr, error: io::Error) -> CodedErro
     CodedError::new(code, detail).with_source(error)
 }
 
-/// The address under which others reach a listener: its own, or, if it listens on all interfaces, the one that this machine
-/// uses towards its peers.
+/// The address under which others reach a listener: its own, or, if it listens on all interfaces, the one
+/// that this machine uses towards its peers.
 async fn reachable_addr(local: SocketAddr, toward: Option<&HostPort>) -> Result<String, CodedError> {
     let unknown = |error: io::Error| {
         CodedError::new(
@@ -180,8 +180,8 @@ async fn lookup(peer: String) -> io::Result<Vec<SocketAddr>> {
     Ok(found)
 }
 
-/// Where to ask for the other nodes that `peers` name (`host:port` each). One name may stand for all nodes, and for others later:
-/// call this again for each attempt to reach them.
+/// Where to ask for the other nodes that `peers` name (`host:port` each). One name may stand for all nodes,
+/// and for others later: call this again for each attempt to reach them.
 pub(crate) async fn resolve_peers(peers: &[String], listen: SocketAddr, advertised: &str) -> Vec<String> {
     let found =
         join_all(peers.iter().map(|peer| tokio::time::timeout(LOOKUP_TIMEOUT, lookup(peer.clone())))).await;
@@ -190,8 +190,8 @@ pub(crate) async fn resolve_peers(peers: &[String], listen: SocketAddr, advertis
     named.filter(|peer| peer != advertised).collect()
 }
 
-/// A name with several addresses stands for each of them except this node's own. As a name, only one would be tried, and often
-/// that is this node.
+/// A name with several addresses stands for each of them except this node's own. As a name, only one would be
+/// tried, and often that is this node.
 fn expand_peer(peer: &str, addresses: &[SocketAddr], listen: SocketAddr) -> Vec<String> {
     let others: Vec<_> = addresses.iter().filter(|address| !is_local(**address, listen)).collect();
     if addresses.len() < 2 || others.is_empty() {
@@ -222,8 +222,8 @@ impl InitialCluster {
     }
 }
 
-/// Finds this node among the peers. A single name stands for all addresses that it resolves to; `None` while there are fewer
-/// than `expect`.
+/// Finds this node among the peers. A single name stands for all addresses that it resolves to; `None` while
+/// there are fewer than `expect`.
 ///
 /// # Errors
 /// This node is not among them.

@@ -1,4 +1,5 @@
-//! The membership of this node: it founds or joins a cluster at its first start, and returns to it at every later start.
+//! The membership of this node: it founds or joins a cluster at its first start, and returns to it at every
+//! later start.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,8 @@ use crate::store_kind::StoreKind;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a returning node waits for one peer's answer before it starts without it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-/// If the peers are connected to another process with this node's identity, that is taken for its predecessor for this long.
+/// If the peers are connected to another process with this node's identity, that is taken for its predecessor
+/// for this long.
 const IDENTITY_CONFLICT_GRACE: Duration = Duration::from_secs(10);
 /// The backoff before the node announces itself again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(250);
@@ -60,10 +62,10 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// Refuses a node that is configured to join another cluster: its folder or its settings are wrong. If its own cluster has
-    /// other members, it starts all the same. It finds them without those settings, and the configured node may be the one at
-    /// fault, because it has lost its data. A restored node starts, too: its settings may still name nodes of the old cluster,
-    /// which the module `split_brain` reports.
+    /// Refuses a node that is configured to join another cluster: its folder or its settings are wrong. If
+    /// its own cluster has other members, it starts all the same. It finds them without those settings, and
+    /// the configured node may be the one at fault, because it has lost its data. A restored node starts,
+    /// too: its settings may still name nodes of the old cluster, which the module `split_brain` reports.
     ///
     /// # Errors
     /// The node is the only member of its cluster, which was never restored or recovered.
@@ -102,7 +104,8 @@ impl Admission {
         Self { context: context.clone(), client, key, boot_id }
     }
 
-    /// Returns the identity of this node: the one in its folder, or a new one from the cluster that it joins or forms.
+    /// Returns the identity of this node: the one in its folder, or a new one from the cluster that it joins
+    /// or forms.
     ///
     /// # Errors
     /// The node is not admitted, or no other node answers.
@@ -114,8 +117,8 @@ impl Admission {
     ) -> Result<Membership, CodedError> {
         let store = StoreKind::from_config(&self.context.config);
         let identity = match folder.identity() {
-            // A node that was never admitted takes the configured store. For any other node, the store was already checked to
-            // be the same.
+            // A node that was never admitted takes the configured store. For any other node, the store was
+            // already checked to be the same.
             Some(identity) => identity.with_store(store),
             None => {
                 let fresh = Identity::joiner(self.context.random(), store);
@@ -186,9 +189,9 @@ impl Admission {
         JoinRequest { node: None, cluster: None, generation: 0, ..self.join_request(identity, advertised) }
     }
 
-    /// Asks the cluster whether this returning node is still a member. Returns the cluster's nodes, or an error if the configured
-    /// ones belong to another cluster. Asks all nodes at once, because those that are just starting do not answer. Without any
-    /// answer, this node starts all the same.
+    /// Asks the cluster whether this returning node is still a member. Returns the cluster's nodes, or an
+    /// error if the configured ones belong to another cluster. Asks all nodes at once, because those that are
+    /// just starting do not answer. Without any answer, this node starts all the same.
     async fn confirm_membership(
         &self,
         request: &JoinRequest,
@@ -274,8 +277,8 @@ impl Admission {
         options.build(listener, self.context.dyn_clock())
     }
 
-    /// Makes sure that the cluster knows the current addresses of this node. Waits for that while this node founds the cluster;
-    /// otherwise, it happens in the background.
+    /// Makes sure that the cluster knows the current addresses of this node. Waits for that while this node
+    /// founds the cluster; otherwise, it happens in the background.
     ///
     /// # Errors
     /// The cluster refuses this node.
@@ -381,8 +384,8 @@ impl Announcer {
         Ok(())
     }
 
-    /// Reports the id of the database once it is available, so that the cluster can compare it with that of the other nodes. A
-    /// leader reports it to nobody: it compares the others' databases with its own.
+    /// Reports the id of the database once it is available, so that the cluster can compare it with that of
+    /// the other nodes. A leader reports it to nobody: it compares the others' databases with its own.
     async fn report_database(mut self) -> Result<(), CodedError> {
         while self.request.database_id.is_none() {
             tokio::time::sleep(RETRY_BACKOFF).await;
@@ -394,8 +397,8 @@ impl Announcer {
         Ok(())
     }
 
-    /// Waits until every log has an entry, and records that. If a log is empty at a later start, it has lost its votes. The log
-    /// of `control` has an entry already, because this node is a member.
+    /// Waits until every log has an entry, and records that. If a log is empty at a later start, it has lost
+    /// its votes. The log of `control` has an entry already, because this node is a member.
     async fn establish(&self) -> Result<(), CodedError> {
         wait_for_quorum(&self.identity, &self.control_group, self.messages.as_ref()).await;
         if let Some(messages) = &self.messages {
@@ -465,8 +468,8 @@ impl Announcer {
         Ok(false)
     }
 
-    /// Finds out which member is at this address; the member proves its identity. If all nodes have moved, they must find each
-    /// other before they can elect a leader.
+    /// Finds out which member is at this address; the member proves its identity. If all nodes have moved,
+    /// they must find each other before they can elect a leader.
     async fn discover(&self, peer: &str) {
         if let (PeerState::Member(cluster, node), _) = self.admission.client.probe(peer).await
             && Some(cluster) == self.request.cluster

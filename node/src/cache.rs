@@ -8,8 +8,8 @@ use crate::config::Config;
 use crate::database::url_of;
 use crate::error::CodedError;
 
-/// The configured connection to Redis; `None` if there is none. Each cluster has its own keys; the braces keep them together
-/// if keys are spread over several servers.
+/// The configured connection to Redis; `None` if there is none. Each cluster has its own keys; the braces
+/// keep them together if keys are spread over several servers.
 ///
 /// # Errors
 /// The URL or the file of authorities cannot be used.

@@ -108,8 +108,8 @@ impl NodeContext {
         u128::from_be_bytes(bytes)
     }
 
-    /// Runs a part of the start. If a task fails meanwhile whose failure stops the node, the start ends at once: it may be
-    /// waiting for something that no longer comes.
+    /// Runs a part of the start. If a task fails meanwhile whose failure stops the node, the start ends at
+    /// once: it may be waiting for something that no longer comes.
     ///
     /// # Errors
     /// The part fails, or the task did.

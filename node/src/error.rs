@@ -41,7 +41,8 @@ impl CodedError {
         CATALOGUE.iter().find(|explanation| explanation.code == self.code)
     }
 
-    /// The exit code of the process: 2 for an invalid configuration, 3 for any other refused start, 1 for a failure.
+    /// The exit code of the process: 2 for an invalid configuration, 3 for any other refused start, 1 for a
+    /// failure.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self.code {

@@ -1,5 +1,5 @@
-//! The Raft groups of a running node, and its message store, whatever its kind. The rest of the node reaches the store only
-//! through these ports, and through its group if the nodes themselves store the messages.
+//! The Raft groups of a running node, and its message store, whatever its kind. The rest of the node reaches
+//! the store only through these ports, and through its group if the nodes themselves store the messages.
 
 use std::sync::Arc;
 
@@ -47,7 +47,8 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// The checks of the formats, of the store, of the results of deliveries, of the certificates, and of the keys for tokens.
+    /// The checks of the formats, of the store, of the results of deliveries, of the certificates, and of the
+    /// keys for tokens.
     pub(crate) fn checks(&self, context: &NodeContext) -> StoreChecks {
         let (serving, state, node) = (context.serving.clone(), self.state.clone(), self.node);
         let store = Arc::clone(&self.messages.checks);

@@ -1,14 +1,16 @@
-//! How many files and connections this process may have open at once, and how callers and deliveries share them.
+//! How many files and connections this process may have open at once, and how callers and deliveries share
+//! them.
 
 use hub_platform::max_open_files;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::Config;
 
-/// A node's open files besides its connections with clients: logs, the database, connections to servers and other nodes.
+/// A node's open files besides its connections with clients: logs, the database, connections to servers and
+/// other nodes.
 const RESERVED_FILES: u64 = 512;
-/// The defaults of `rest.max_connections` and `delivery.slots`, if there are enough files. Three quarters of these slots hold the
-/// highest `max_concurrency`.
+/// The defaults of `rest.max_connections` and `delivery.slots`, if there are enough files. Three quarters of
+/// these slots hold the highest `max_concurrency`.
 const MAX_DEFAULT_CALLERS: u64 = 8_192;
 const MAX_DEFAULT_SLOTS: u64 = 14_000;
 /// `doctor` warns if the files leave fewer slots than this.
@@ -32,7 +34,8 @@ impl ConnectionLimits {
         let available = files - RESERVED_FILES.min(files / 4);
         let callers = callers.map_or_else(|| (available / 2).min(MAX_DEFAULT_CALLERS), |count| count as u64);
 
-        // Deliveries get the rest, and at least half. An eighth of that is for health checks and idle connections.
+        // Deliveries get the rest, and at least half. An eighth of that is for health checks and idle
+        // connections.
         let outgoing = (available - callers.min(available / 2)).min(MAX_DEFAULT_SLOTS * 8 / 7);
         let slots = slots.map_or(outgoing * 7 / 8, u64::from);
         Self {
@@ -43,7 +46,8 @@ impl ConnectionLimits {
     }
 }
 
-/// Raises the limit as far as the system allows. Most shells begin with 1,024, and let a process ask for more.
+/// Raises the limit as far as the system allows. Most shells begin with 1,024, and let a process ask for
+/// more.
 pub fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let highest = max_open_files();
@@ -54,7 +58,8 @@ pub fn raise_limit() {
     }
 }
 
-/// How many files this process may open, and how many a node with these settings may need; `None` if the limit is high enough.
+/// How many files this process may open, and how many a node with these settings may need; `None` if the
+/// limit is high enough.
 pub(crate) fn shortage(config: &Config) -> Option<(u64, u64)> {
     let callers = config.rest.max_connections.map_or(MAX_DEFAULT_CALLERS, |count| count as u64);
     let needed = callers + u64::from(config.delivery.slots.unwrap_or(USUAL_SLOTS)) + RESERVED_FILES;

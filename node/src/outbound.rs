@@ -19,8 +19,8 @@ pub(crate) fn options(config: &Config) -> Options {
     }
 }
 
-/// Creates the outgoing client, which calls only addresses that `guard` permits. When the permitted addresses or the connect
-/// timeout change, it stops using the existing connections.
+/// Creates the outgoing client, which calls only addresses that `guard` permits. When the permitted addresses
+/// or the connect timeout change, it stops using the existing connections.
 ///
 /// # Errors
 /// The certificate authorities cannot be used.

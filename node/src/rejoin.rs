@@ -1,5 +1,5 @@
-//! `--rejoin`: a node whose data its cluster can no longer use comes back as a new member. Its old folder is set aside only
-//! once a leader of the same cluster has admitted the successor; until then it is not touched.
+//! `--rejoin`: a node whose data its cluster can no longer use comes back as a new member. Its old folder is
+//! set aside only once a leader of the same cluster has admitted the successor; until then it is not touched.
 
 use hub_core::error::{Code, code};
 use hub_core::port::Clock;
@@ -20,7 +20,8 @@ use crate::settings::Settings;
 use crate::startup_server::StartupServer;
 use crate::store_kind::StoreKind;
 
-/// Whether a node that ended for this reason can only continue as a new one. No other reason justifies giving up its data.
+/// Whether a node that ended for this reason can only continue as a new one. No other reason justifies giving
+/// up its data.
 #[must_use]
 pub const fn is_needed(code: Code) -> bool {
     matches!(code, code::DAMAGED | code::REMOVED | code::OTHER_STORE)

@@ -17,7 +17,8 @@ use crate::systemd;
 use crate::telemetry::{self, LevelHandle};
 use crate::wiring::Node;
 
-/// Runs a node until a signal or a failure ends it. `config` was read from `inputs`, which are read again on SIGHUP.
+/// Runs a node until a signal or a failure ends it. `config` was read from `inputs`, which are read again on
+/// SIGHUP.
 ///
 /// # Errors
 /// It did not start, or could not go on.

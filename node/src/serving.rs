@@ -1,8 +1,8 @@
 //! Keeps a node from serving while its cluster writes older formats than [`Formats::OLDEST_SERVED`]. Workers
 //! and stores rely on this: they write what that version can read, without asking.
 //!
-//! Until the gate opens, the node's workers do not run, it writes nothing to the log of the messages, and it is
-//! not ready. It still votes and replicates, so that the cluster can [raise](crate::watchers::raise) its
+//! Until the gate opens, the node's workers do not run, it writes nothing to the log of the messages, and it
+//! is not ready. It still votes and replicates, so that the cluster can [raise](crate::watchers::raise) its
 //! formats, or remove a member that is in the way.
 
 use hub_core::control::{Formats, State};
@@ -89,8 +89,8 @@ impl ServingGate {
     }
 }
 
-/// Says which members keep the cluster from raising its formats. The node `me` is not one of them, even if the
-/// cluster has not recorded its new version yet.
+/// Says which members keep the cluster from raising its formats. The node `me` is not one of them, even if
+/// the cluster has not recorded its new version yet.
 fn describe_wait(state: &State, me: NodeId) -> String {
     let needed = state.pending_raise().map_or(Formats::OLDEST_SERVED, |raise| raise.to);
     let too_old: Vec<String> = state

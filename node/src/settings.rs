@@ -53,8 +53,8 @@ impl Settings {
         self.0.pending_restart.clone()
     }
 
-    /// Passes a part of the settings to `take`: at once, and again whenever it has changed. The first subscriber is the first
-    /// to be called.
+    /// Passes a part of the settings to `take`: at once, and again whenever it has changed. The first
+    /// subscriber is the first to be called.
     pub fn subscribe<T: PartialEq + Send + 'static>(
         &self,
         part: impl Fn(&Config) -> T + Send + 'static,

@@ -1,9 +1,11 @@
-//! `store copy`: moves the messages of a stopped node from its folder into a database, and the node with them.
+//! `store copy`: moves the messages of a stopped node from its folder into a database, and the node with
+//! them.
 //!
-//! The copy can be interrupted at any moment. First the rows are copied, in parts from which the next run continues. Then the
-//! folder records in which database its messages are, and no longer starts on its own. Then the database admits hubs. Then the
-//! old data is set aside. Between the first and the third step neither side starts, and running the same command again
-//! continues. Even when everything is done, it finds the damaged messages again, because a run that died may not have named them.
+//! The copy can be interrupted at any moment. First the rows are copied, in parts from which the next run
+//! continues. Then the folder records in which database its messages are, and no longer starts on its own.
+//! Then the database admits hubs. Then the old data is set aside. Between the first and the third step
+//! neither side starts, and running the same command again continues. Even when everything is done, it finds
+//! the damaged messages again, because a run that died may not have named them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -78,8 +80,8 @@ struct Source {
 /// Examines both sides, and changes nothing.
 ///
 /// # Errors
-/// The copy cannot begin because of the source (`HUB-2028`) or the database (`HUB-2029`), or for the same reasons as a start
-/// of the node.
+/// The copy cannot begin because of the source (`HUB-2028`) or the database (`HUB-2029`), or for the same
+/// reasons as a start of the node.
 pub async fn inspect(options: &Options, clock: &dyn Clock) -> Result<Plan, CodedError> {
     let source = Source::open(&options.data).await?;
     let target_state = Import::inspect(&options.url, source.origin, clock).await.map_err(import_error)?;
@@ -87,7 +89,8 @@ pub async fn inspect(options: &Options, clock: &dyn Clock) -> Result<Plan, Coded
     Ok(Plan { origin: source.origin, totals: source.export.map(|export| export.totals()), target_state })
 }
 
-/// Copies everything that is still missing, then hands the messages over to the database. Reports its progress to `on_progress`.
+/// Copies everything that is still missing, then hands the messages over to the database. Reports its
+/// progress to `on_progress`.
 ///
 /// # Errors
 /// As [`inspect`]; or it was interrupted (`HUB-2031`), and continues when it is run again.
@@ -195,8 +198,8 @@ impl Source {
     }
 }
 
-/// Finds the damaged messages that a finished copy has left out. Nothing else needs the old data any more, so the command goes on
-/// if it cannot be read.
+/// Finds the damaged messages that a finished copy has left out. Nothing else needs the old data any more, so
+/// the command goes on if it cannot be read.
 async fn find_damaged(export: &mut Export, done: CopyProgress) {
     if let Err(error) = export.intact_totals(done).await {
         tracing::warn!(%error, "the old data cannot be read: more messages may have been left out");
@@ -225,7 +228,8 @@ fn old_data(folder: &Path) -> Option<PathBuf> {
     old.filter(|old| old.is_dir()).max()
 }
 
-/// Only a node that is the sole voter certainly has everything that was accepted, and only applied entries can be copied.
+/// Only a node that is the sole voter certainly has everything that was accepted, and only applied entries
+/// can be copied.
 fn ensure_complete(log: &RecoveredLog, node: NodeId, applied: u64) -> Result<(), CodedError> {
     if let Some(lost) = &log.lost {
         return Err(CodedError::new(code::DAMAGED, format!("the log of the messages is damaged: {lost}")));

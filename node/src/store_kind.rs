@@ -1,5 +1,5 @@
-//! Where a node stores its messages. This is part of the node's identity: if it changed between two starts, messages would
-//! seem lost.
+//! Where a node stores its messages. This is part of the node's identity: if it changed between two starts,
+//! messages would seem lost.
 
 use hub_core::port::Group;
 use serde::{Deserialize, Serialize};

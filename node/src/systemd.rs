@@ -1,5 +1,5 @@
-//! Reports the state of the node to the service manager that started this process, with systemd's notification protocol
-//! (`Type=notify`). Without `NOTIFY_SOCKET`, nothing is sent.
+//! Reports the state of the node to the service manager that started this process, with systemd's
+//! notification protocol (`Type=notify`). Without `NOTIFY_SOCKET`, nothing is sent.
 
 use std::time::Duration;
 

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 
 use crate::log_store::LogOptions;
 
-/// How fast a dead leader is detected. After a leader dies, an election starts after the upper timeout plus a random time in
-/// the range.
+/// How fast a dead leader is detected. After a leader dies, an election starts after the upper timeout plus a
+/// random time in the range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
@@ -68,14 +68,15 @@ pub struct GroupOptions {
     pub profile: Profile,
     /// Entries between two checkpoints.
     pub checkpoint_every: u64,
-    /// Entries kept in the log behind the checkpoint, for followers that were briefly away; fewer when they are large
-    /// ([`LogOptions::max_bytes`]).
+    /// Entries kept in the log behind the checkpoint, for followers that were briefly away; fewer when they
+    /// are large ([`LogOptions::max_bytes`]).
     pub keep_entries: u64,
     /// Maximum number of unanswered proposals in this node; more are refused as overloaded.
     pub max_pending: usize,
     /// Maximum total size of unanswered proposals, in bytes.
     pub max_pending_bytes: Reloadable<usize>,
-    /// The state machine recognises repeated requests, so a proposal with an unknown outcome is retried until its deadline.
+    /// The state machine recognises repeated requests, so a proposal with an unknown outcome is retried until
+    /// its deadline.
     pub retry_indeterminate: bool,
     /// While this is false, the node refuses all proposals as a leader. It still votes, replicates, forwards
     /// proposals and changes the membership.
@@ -119,10 +120,10 @@ impl GroupOptions {
             api_channel_size: Some(4_096),
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(false),
-            // `quorum_loss_probe_interval` stays unset: it would cost a healthy leader its leadership after a pause of 400 ms.
-            // `group::check_quorum` does the same safely.
-            // A follower whose folder is an older copy is sent the log again, and does not vote until it has caught up
-            // (`group::log_regression_guard`).
+            // `quorum_loss_probe_interval` stays unset: it would cost a healthy leader its leadership after a
+            // pause of 400 ms. `group::check_quorum` does the same safely.
+            // A follower whose folder is an older copy is sent the log again, and does not vote until it has
+            // caught up (`group::log_regression_guard`).
             allow_log_reversion: Some(true),
             ..Config::default()
         };

@@ -1,5 +1,5 @@
-//! openraft as this crate uses it. Generic and asynchronous functions are compiled again in every crate that calls them, and
-//! openraft is large. Behind these plain functions it is compiled here, once for all groups.
+//! openraft as this crate uses it. Generic and asynchronous functions are compiled again in every crate that
+//! calls them, and openraft is large. Behind these plain functions it is compiled here, once for all groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,7 +93,8 @@ impl Consensus {
         self.0.runtime_config().elect(may);
     }
 
-    /// Sets whether it sends heartbeats at regular intervals while it leads. [`Self::read_index`] always sends some.
+    /// Sets whether it sends heartbeats at regular intervals while it leads. [`Self::read_index`] always
+    /// sends some.
     pub(crate) fn allow_heartbeats(&self, may: bool) {
         self.0.runtime_config().heartbeat(may);
     }
@@ -115,7 +116,8 @@ impl Consensus {
             .boxed()
     }
 
-    /// Deletes entries up to this one, except those that no checkpoint covers yet or that are being sent to a follower.
+    /// Deletes entries up to this one, except those that no checkpoint covers yet or that are being sent to a
+    /// follower.
     pub(crate) fn purge(&self, upto: u64) -> BoxFuture<'_, Result<(), Fatal<C>>> {
         async move { self.0.trigger().purge_log(upto).await }.boxed()
     }
@@ -142,7 +144,8 @@ impl Consensus {
         async move { self.0.write(entry).with_leader(leader).responder(end).await }.boxed()
     }
 
-    /// The index that must be applied before a read. A quorum confirms that this node leads; `None` if it does not.
+    /// The index that must be applied before a read. A quorum confirms that this node leads; `None` if it
+    /// does not.
     pub(crate) fn read_index(&self) -> BoxFuture<'_, Option<u64>> {
         async move {
             let linearizer = self.0.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
@@ -156,11 +159,11 @@ impl Consensus {
         async move { self.0.trigger().transfer_leader(to).await }.boxed()
     }
 
-    /// Ends the lease of the leader `old`, so that this node can elect another at once. Does nothing if this node's vote is no
-    /// longer `vote`.
+    /// Ends the lease of the leader `old`, so that this node can elect another at once. Does nothing if this
+    /// node's vote is no longer `vote`.
     pub(crate) fn expire_lease(&self, vote: Vote, old: u64) -> BoxFuture<'_, Result<(), Fatal<C>>> {
-        // A request to transfer leadership ends the lease. It names another node as the next leader, so it does nothing else
-        // here.
+        // A request to transfer leadership ends the lease. It names another node as the next leader, so it
+        // does nothing else here.
         let request = TransferLeaderRequest::new(vote, old, None);
         async move { self.0.handle_transfer_leader(request).await.map(drop) }.boxed()
     }

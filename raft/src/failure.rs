@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 use hub_core::error::{Code, code, find_cause};
 use hub_core::port::StateMachineError;
 
-/// Why a group cannot continue. The process must stop, because the state in memory may be ahead of what is stored.
+/// Why a group cannot continue. The process must stop, because the state in memory may be ahead of what is
+/// stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupFailure {
     /// The error code from the catalogue.

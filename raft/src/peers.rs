@@ -123,8 +123,8 @@ impl Peers {
         }
     }
 
-    /// Asks these nodes now. Returns those that answer, are not about to stop, and take part in at least as many groups as this
-    /// node.
+    /// Asks these nodes now. Returns those that answer, are not about to stop, and take part in at least as
+    /// many groups as this node.
     pub async fn probe_available(&self, nodes: Vec<NodeId>) -> BTreeSet<NodeId> {
         let requests = nodes.into_iter().map(|node| async move { self.poll(node).await.then_some(node) });
         futures::future::join_all(requests).await.into_iter().flatten().collect()
@@ -177,7 +177,8 @@ impl Peers {
         self.sample_clocks_of(self.live(), limit).await
     }
 
-    /// The same for all nodes whose address is known, because a node that starts does not know yet which are live.
+    /// The same for all nodes whose address is known, because a node that starts does not know yet which are
+    /// live.
     pub async fn sample_all_clocks(&self, limit: Duration) -> Vec<ClockSample> {
         let known = self.transport.inner.addresses().into_iter().map(|(node, _)| node);
         let others: Vec<_> = known.filter(|node| *node != self.transport.node()).collect();

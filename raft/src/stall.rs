@@ -1,4 +1,5 @@
-//! Notices work on the disk that makes no progress. It only watches the real work, so it needs no write of its own.
+//! Notices work on the disk that makes no progress. It only watches the real work, so it needs no write of
+//! its own.
 
 use std::time::{Duration, Instant};
 

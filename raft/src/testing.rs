@@ -1,4 +1,5 @@
-//! What the tests in this crate share: clocks, connections between nodes, and a follower that behaves as a test wants.
+//! What the tests in this crate share: clocks, connections between nodes, and a follower that behaves as a
+//! test wants.
 
 #[path = "../tests/cluster/clock.rs"]
 mod clock;

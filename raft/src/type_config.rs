@@ -34,8 +34,8 @@ pub struct NodeAddr {
     pub addr: String,
 }
 
-/// Receives the outcome of a write as soon as it is known, on the task that learns it. Dropped without a call when the
-/// consensus layer stops; the waiting caller then learns that the outcome is unknown.
+/// Receives the outcome of a write as soon as it is known, on the task that learns it. Dropped without a call
+/// when the consensus layer stops; the waiting caller then learns that the outcome is unknown.
 pub struct OnComplete<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> OnComplete<T> {

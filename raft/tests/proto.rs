@@ -1,5 +1,5 @@
-//! The generated code for the messages between nodes is checked in, so that builds need no compiler for `.proto` files. This
-//! test checks that it matches `hub_raft.proto`.
+//! The generated code for the messages between nodes is checked in, so that builds need no compiler for
+//! `.proto` files. This test checks that it matches `hub_raft.proto`.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,4 +1,5 @@
-//! The [`FairQueue`] of each target, shared between the tasks that accept messages and the one that measures the stored queues.
+//! The [`FairQueue`] of each target, shared between the tasks that accept messages and the one that measures
+//! the stored queues.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -18,8 +19,8 @@ const MIN_MEASURED_LENGTH: u64 = 8;
 /// A queue whose counters have not changed is measured in one of this many rounds.
 const ROUNDS_PER_IDLE_MEASUREMENT: u64 = 4;
 
-/// Gives the current limit on the scheduled messages of each target. By default there is none, and they count towards the limits
-/// of the backlog.
+/// Gives the current limit on the scheduled messages of each target. By default there is none, and they count
+/// towards the limits of the backlog.
 #[derive(Clone, Default)]
 pub struct ScheduledLimit(Option<Arc<dyn Fn() -> Option<BacklogSize> + Send + Sync>>);
 
@@ -81,7 +82,8 @@ impl FairQueues {
         Some(if needs_mark { FRONT_OF_QUEUE } else { placement.virtual_time })
     }
 
-    /// Measures the queues that are long enough to matter, and forgets the others. `backlogs` has just been read.
+    /// Measures the queues that are long enough to matter, and forgets the others. `backlogs` has just been
+    /// read.
     pub(crate) async fn measure(
         &self,
         reader: &dyn QueueReader,

@@ -1,5 +1,6 @@
-//! Notices that this process did not run for a while, as in a paused container or virtual machine. No consumer could extend its
-//! lease here in that time, but neither a new term nor a lost connection shows that.
+//! Notices that this process did not run for a while, as in a paused container or virtual machine. No
+//! consumer could extend its lease here in that time, but neither a new term nor a lost connection shows
+//! that.
 
 use std::time::{Duration, Instant};
 

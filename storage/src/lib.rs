@@ -1,4 +1,5 @@
-//! The message stores, the queues and the shared cache. All SQL, AMQP and Redis code of the hub is in this crate.
+//! The message stores, the queues and the shared cache. All SQL, AMQP and Redis code of the hub is in this
+//! crate.
 
 pub mod copy;
 mod fair_queues;

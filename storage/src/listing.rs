@@ -1,5 +1,6 @@
-//! Keyset pagination, used by every store. A page scans one index from the cursor and reads a limited number of rows. If few
-//! rows match the filter, a page may therefore be short or empty and still have a cursor to continue from.
+//! Keyset pagination, used by every store. A page scans one index from the cursor and reads a limited number
+//! of rows. If few rows match the filter, a page may therefore be short or empty and still have a cursor to
+//! continue from.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -214,7 +215,8 @@ pub(crate) struct KeyPage {
 }
 
 impl KeyPage {
-    /// Selects the entries that fit. `entries` are sorted by place, and are one more than `limit` if more follow.
+    /// Selects the entries that fit. `entries` are sorted by place, and are one more than `limit` if more
+    /// follow.
     pub(crate) fn new(mut entries: Vec<KeyEntry>, limit: u32) -> Self {
         let mut total = 0;
         let fit = entries.iter().take(limit as usize).take_while(|entry| {

@@ -1,4 +1,5 @@
-//! The cache of a node that has no shared one. It keeps rate limits alone: each live node allows its share of the requests.
+//! The cache of a node that has no shared one. It keeps rate limits alone: each live node allows its share of
+//! the requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,7 +37,8 @@ struct Meters {
 }
 
 impl LocalCache {
-    /// Starts with all permits available. A limit is divided among the number of live nodes that `nodes` returns.
+    /// Starts with all permits available. A limit is divided among the number of live nodes that `nodes`
+    /// returns.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, nodes: LiveNodes) -> Self {
         let started = clock.instant();

@@ -1,4 +1,5 @@
-//! Projections of breakers as JSON, for clients that read them outside the hub. Values and field names match the API.
+//! Projections of breakers as JSON, for clients that read them outside the hub. Values and field names match
+//! the API.
 
 use hub_core::breaker::{
     BreakerVote, Cause, Config, Counts, Initiator, Mode, Phase, Probe, Transition, TransitionReason, Vote,

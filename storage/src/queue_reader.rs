@@ -37,8 +37,8 @@ pub(crate) trait QueueReader: Sync {
         waiting: BacklogSize,
     ) -> Result<Vec<SampledMessage>, StoreError>;
 
-    /// Messages become due without a write, so no counter can hold this. Either way to count may have to read a million rows, but
-    /// rarely both.
+    /// Messages become due without a write, so no counter can hold this. Either way to count may have to read
+    /// a million rows, but rarely both.
     async fn count_scheduled(&self, target: &ServiceName) -> Result<BacklogSize, StoreError> {
         let mut max_rows = FIRST_ROW_LIMIT;
         loop {

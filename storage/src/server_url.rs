@@ -1,5 +1,5 @@
-//! The URL of a server with its credentials. If it comes from a file, a refused login reads that file again, so a password can be
-//! rotated without a restart.
+//! The URL of a server with its credentials. If it comes from a file, a refused login reads that file again,
+//! so a password can be rotated without a restart.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,8 +29,8 @@ impl ServerUrl {
         self.text.lock().clone()
     }
 
-    /// Reads the file again, and returns what `parse` makes of it. A file that is missing or invalid changes nothing: it may be in
-    /// the middle of its replacement.
+    /// Reads the file again, and returns what `parse` makes of it. A file that is missing or invalid changes
+    /// nothing: it may be in the middle of its replacement.
     pub(crate) async fn reload<T>(&self, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
         let file = self.file.as_deref()?;
         // Callers report the refused login, and come here several times a second.

@@ -1,4 +1,5 @@
-//! Slows a poll of the database down when it is expensive. While a session holds an old snapshot, every read scans dead rows again.
+//! Slows a poll of the database down when it is expensive. While a session holds an old snapshot, every read
+//! scans dead rows again.
 
 use std::time::{Duration, Instant};
 

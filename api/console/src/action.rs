@@ -1,4 +1,5 @@
-//! Does what a button asks for: one call of the API. The form names it, so that a page can show the same call for `curl`.
+//! Does what a button asks for: one call of the API. The form names it, so that a page can show the same call
+//! for `curl`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,8 +40,8 @@ type Members = BTreeMap<String, Box<RawValue>>;
 /// - `text:NAME` and `json:NAME` become members of the body; `NAME/PLACE` replaces a value inside one.
 /// - All `id` together become its `filter`.
 /// - `remove` is the path of something that the call makes superfluous. It is deleted afterwards.
-/// - `then` is the next page; `{id}` in it stands for the id in the answer. With `show`, the answer is shown first, under this
-///   title.
+/// - `then` is the next page; `{id}` in it stands for the id in the answer. With `show`, the answer is shown
+///   first, under this title.
 pub(crate) async fn submit(State(console): State<Arc<Console>>, parts: Parts, body: Bytes) -> Response {
     let request = PageRequest::new(&console, &parts);
     let form = Params::parse(&body);

@@ -11,8 +11,8 @@ use crate::request::PageRequest;
 /// How many groups a page shows.
 const MAX_GROUPS: usize = 25;
 
-/// The largest groups for this query, each with the `job_filter` for it; null if the person may not see them. `omitted` counts
-/// the other groups.
+/// The largest groups for this query, each with the `job_filter` for it; null if the person may not see them.
+/// `omitted` counts the other groups.
 pub(crate) async fn groups(request: &PageRequest, query: &str) -> Result<Json, Problem> {
     let mut groups = request.get_optional(&format!("/api/v1/dead-letters/groups?{query}")).await?;
     let Some(items) = groups.get_mut("items").and_then(Json::as_array_mut) else { return Ok(groups) };
@@ -27,8 +27,8 @@ pub(crate) async fn groups(request: &PageRequest, query: &str) -> Result<Json, P
     Ok(groups)
 }
 
-/// The filter of a job that takes exactly the group as it is shown, and nothing that dies later; `None` if the person may not
-/// see its whole cause.
+/// The filter of a job that takes exactly the group as it is shown, and nothing that dies later; `None` if
+/// the person may not see its whole cause.
 fn job_filter(group: &Json) -> Option<Json> {
     let newest: Timestamp = serde_json::from_value(group["newest"].clone()).ok()?;
     let mut filter = json!({"died_before": newest.plus(Duration::from_millis(1))});

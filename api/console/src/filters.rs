@@ -83,7 +83,8 @@ pub(crate) fn rate_unit(per_second: impl Iterator<Item = f64>) -> &'static str {
     if per_second.fold(0.0, f64::max) * 60.0 < 1_000.0 { "min" } else { "s" }
 }
 
-/// `count` events that came at this rate, in a [`rate_unit`]. A few are not projected beyond the time in which they were counted.
+/// `count` events that came at this rate, in a [`rate_unit`]. A few are not projected beyond the time in
+/// which they were counted.
 pub(crate) fn per_unit(count: f64, per_second: f64, unit: &str) -> f64 {
     let rate = if unit == "min" { per_second * 60.0 } else { per_second };
     if count < 10.0 { rate.min(count) } else { rate }
@@ -148,7 +149,8 @@ pub(crate) fn words(value: &Value) -> String {
     value.as_str().unwrap_or("–").replace('_', " ")
 }
 
-/// A text with a capital first letter, unless it begins with `name`, the name of a service, or with a URL or a subject.
+/// A text with a capital first letter, unless it begins with `name`, the name of a service, or with a URL or
+/// a subject.
 pub(crate) fn sentence(text: &str, name: Option<&str>) -> String {
     let is_verbatim = text.split(' ').next().is_some_and(|word| word.contains(['/', '#']));
     let mut chars = text.chars();

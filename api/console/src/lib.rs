@@ -1,5 +1,5 @@
-//! The console: pages for people under `/ui`. It is a client of the HTTP API like any other. Each page shows what the API answers
-//! to the person's own token, so nobody sees or changes more here than there.
+//! The console: pages for people under `/ui`. It is a client of the HTTP API like any other. Each page shows
+//! what the API answers to the person's own token, so nobody sees or changes more here than there.
 
 mod action;
 mod advice;

@@ -1,4 +1,5 @@
-//! The map of who talks to whom: what is on it, who is affected by a failure, and where each box and arrow goes.
+//! The map of who talks to whom: what is on it, who is affected by a failure, and where each box and arrow
+//! goes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

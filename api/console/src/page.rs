@@ -86,8 +86,8 @@ pub(crate) async fn problem_page(request: &PageRequest, problem: &Problem) -> Re
     render_problem(request, problem, Value::UNDEFINED).await
 }
 
-/// Shows why a form was not carried out, or why nobody knows. If it may work later, the page offers to send the same form again:
-/// with the same key, it is carried out only once.
+/// Shows why a form was not carried out, or why nobody knows. If it may work later, the page offers to send
+/// the same form again: with the same key, it is carried out only once.
 pub(crate) async fn form_problem_page(request: &PageRequest, problem: &Problem, form: &Params) -> Response {
     let is_transient = problem.status.is_server_error() || problem.status == StatusCode::TOO_MANY_REQUESTS;
     let fields = is_transient.then(|| Value::from_serialize(form.iter().collect::<Vec<_>>()));

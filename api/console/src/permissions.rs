@@ -1,4 +1,5 @@
-//! What the person may do, and the pages that they may therefore open. `me` is the API's answer about the session.
+//! What the person may do, and the pages that they may therefore open. `me` is the API's answer about the
+//! session.
 
 use hub_types::pattern::matches_pattern;
 use minijinja::Value;
@@ -6,8 +7,8 @@ use minijinja::Value;
 /// Shows only messages of the token's own service.
 const READ_OWN: &str = "messages:read";
 
-/// The pages of the menu: path below the console's own, name, and the scopes that the API accepts for the page's calls. One scope
-/// is enough.
+/// The pages of the menu: path below the console's own, name, and the scopes that the API accepts for the
+/// page's calls. One scope is enough.
 const PAGES: [(&str, &str, &str); 12] = [
     ("", "Overview", "services:read messages:admin cluster:admin"),
     ("/messages", "Messages", "messages:read messages:track messages:admin"),
@@ -61,8 +62,8 @@ pub(crate) fn can_open(me: &Value, path: &str) -> bool {
     page.starts_with("/services/") || menu(me).iter().any(|(open, _)| *open == page)
 }
 
-/// The path of the page that the person sees first in place of the overview; `None` if they may see the overview, or no page at
-/// all.
+/// The path of the page that the person sees first in place of the overview; `None` if they may see the
+/// overview, or no page at all.
 pub(crate) fn fallback_home(me: &Value) -> Option<&'static str> {
     menu(me).first().map(|(path, _)| *path).filter(|path| !path.is_empty())
 }

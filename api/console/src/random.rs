@@ -11,8 +11,8 @@ pub(crate) fn random() -> Option<u128> {
     Some(u128::from_be_bytes(bytes))
 }
 
-/// A new `Idempotency-Key` for a form: the hub carries out a form that is sent twice only once. It begins with the time, since
-/// the hub keeps such keys side by side. Empty if the system has no randomness.
+/// A new `Idempotency-Key` for a form: the hub carries out a form that is sent twice only once. It begins
+/// with the time, since the hub keeps such keys side by side. Empty if the system has no randomness.
 pub(crate) fn form_key() -> String {
     let Some(random) = random() else { return String::new() };
     let millis = u128::try_from(Timestamp::now().as_millisecond()).unwrap_or_default();

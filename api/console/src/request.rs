@@ -123,7 +123,8 @@ impl PageRequest {
         Ok(self.get_response(path).await?.body)
     }
 
-    /// Reads something that the page can do without: null if the person may not see it, or if it does not exist.
+    /// Reads something that the page can do without: null if the person may not see it, or if it does not
+    /// exist.
     pub(crate) async fn get_optional(&self, path: &str) -> Result<Value, Problem> {
         Ok(self.get_optional_response(path).await?.map(|response| response.body).unwrap_or_default())
     }

@@ -1,4 +1,5 @@
-//! Signs a person in at an identity provider. A cookie ties the provider's response to the browser that has asked for it.
+//! Signs a person in at an identity provider. A cookie ties the provider's response to the browser that has
+//! asked for it.
 
 use std::sync::Arc;
 
@@ -86,7 +87,8 @@ pub(crate) async fn callback(State(console): State<Arc<Console>>, parts: Parts) 
 
     let removal = attempt_cookie(&console.sso_origin().unwrap_or_default(), &attempt.state, "", 0);
     let response = match open_session(&request, attempt).await {
-        // Browsers send no `SameSite=Strict` cookie in a chain of redirects that another site has begun. So a page leads on.
+        // Browsers send no `SameSite=Strict` cookie in a chain of redirects that another site has begun. So a
+        // page leads on.
         Ok(session) => (
             session,
             [(REFRESH, format!("0; url={then}"))],

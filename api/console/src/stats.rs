@@ -78,8 +78,8 @@ pub(crate) struct Service {
     pub(crate) traffic: Traffic,
 }
 
-/// The statistics of one service or of all, in the range of the page's query, with `map`, `charts` and the `unit` of rates;
-/// undefined if the person may not see them.
+/// The statistics of one service or of all, in the range of the page's query, with `map`, `charts` and the
+/// `unit` of rates; undefined if the person may not see them.
 pub(crate) async fn load(request: &PageRequest, service: Option<&str>) -> Result<Value, Problem> {
     let query = request.query().select(&["range"], service.map(|name| ("service", name)).as_slice());
     let Some(response) = request.get_optional_response(&format!("/api/v1/stats?{query}")).await? else {

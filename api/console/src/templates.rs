@@ -104,7 +104,8 @@ fn command_line(state: &State<'_, '_>, command: &str) -> String {
     commands::command(&text(state, "origin"), command)
 }
 
-/// `may(scopes, managed)`: whether the person has one of these space-separated scopes, or manages that service.
+/// `may(scopes, managed)`: whether the person has one of these space-separated scopes, or manages that
+/// service.
 fn may(state: &State<'_, '_>, scopes: &str, managed: Option<&str>) -> bool {
     state.lookup("me").is_some_and(|me| {
         permissions::has_scope(&me, scopes) || managed.is_some_and(|name| permissions::manages(&me, name))

@@ -80,8 +80,8 @@ fn what_was_sent_is_no_failure_if_the_old_letter_stays() {
     assert_eq!(done.headers()[LOCATION], "/ui/messages/2?done=sent");
 }
 
-/// Sends a form that calls `POST /messages`, and afterwards deletes a dead letter. The API answers with `status` and the key that
-/// it gets.
+/// Sends a form that calls `POST /messages`, and afterwards deletes a dead letter. The API answers with
+/// `status` and the key that it gets.
 fn submit_form(status: StatusCode, key: &str) -> Response {
     let key_of =
         |headers: HeaderMap| headers.get("idempotency-key").map(|key| key.to_str().unwrap().to_owned());

@@ -1,5 +1,5 @@
-//! What the claims of a verified token say: who calls, and what they may do. The cluster's own tokens have one form; identity
-//! providers name the same things in their own ways.
+//! What the claims of a verified token say: who calls, and what they may do. The cluster's own tokens have
+//! one form; identity providers name the same things in their own ways.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +48,8 @@ impl OneOrMany {
 /// Which claims of a token name the caller's service and scopes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimNames {
-    /// The claims that hold scopes, as words in one text or as a list. Dots lead into objects: `realm_access.roles`.
+    /// The claims that hold scopes, as words in one text or as a list. Dots lead into objects:
+    /// `realm_access.roles`.
     pub scopes: Vec<String>,
     /// The claim that names the caller's service.
     pub service: String,
@@ -120,7 +121,8 @@ pub(super) fn texts<'a>(claims: &'a Value, name: &str) -> impl Iterator<Item = &
     items.iter().filter_map(Value::as_str)
 }
 
-/// The claim of this name, or the one that its dots lead to. Names may contain dots themselves: `https://example.com/roles`.
+/// The claim of this name, or the one that its dots lead to. Names may contain dots themselves:
+/// `https://example.com/roles`.
 fn find_claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     claims.get(name).or_else(|| {
         let dots = name.match_indices('.');

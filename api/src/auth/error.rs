@@ -39,7 +39,8 @@ pub enum TokenError {
 }
 
 impl TokenError {
-    /// What is wrong with `token`, as a sentence. If the key is missing that the token was signed with, it is named.
+    /// What is wrong with `token`, as a sentence. If the key is missing that the token was signed with, it is
+    /// named.
     pub(crate) fn describe(self, token: &str) -> String {
         match (self, jsonwebtoken::decode_header(token)) {
             (Self::NoKey, Ok(header)) => {

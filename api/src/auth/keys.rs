@@ -1,4 +1,5 @@
-//! The keys that tokens are verified with. Each key has one algorithm; the token's own claim about it decides nothing.
+//! The keys that tokens are verified with. Each key has one algorithm; the token's own claim about it decides
+//! nothing.
 
 use std::collections::BTreeSet;
 
@@ -109,8 +110,8 @@ impl KeySet {
         Ok(self)
     }
 
-    /// Adds the signing keys of a JWKS document (RFC 7517), or of a single JWK: RS256, ES256 and `EdDSA`. Others are ignored,
-    /// as the RFC demands: a provider may have them for other clients.
+    /// Adds the signing keys of a JWKS document (RFC 7517), or of a single JWK: RS256, ES256 and `EdDSA`.
+    /// Others are ignored, as the RFC demands: a provider may have them for other clients.
     ///
     /// # Errors
     /// When the document cannot be read, or none of its keys can be used.
@@ -140,7 +141,8 @@ impl KeySet {
         Ok(self)
     }
 
-    /// Marks that the keys of the identity provider could not be fetched yet: tokens that no key here fits may be valid.
+    /// Marks that the keys of the identity provider could not be fetched yet: tokens that no key here fits
+    /// may be valid.
     #[must_use]
     pub fn without_provider(self) -> Self {
         Self { lacks_provider: true, ..self }
@@ -157,7 +159,8 @@ impl KeySet {
         self.keys.iter().filter_map(|key| key.kid.as_deref())
     }
 
-    /// Sets the ids that earlier versions of this set had. A token that names one of them has no new key of the provider.
+    /// Sets the ids that earlier versions of this set had. A token that names one of them has no new key of
+    /// the provider.
     #[must_use]
     pub fn with_former_kids(self, former_kids: BTreeSet<String>) -> Self {
         Self { former_kids, ..self }
@@ -182,7 +185,8 @@ impl KeySet {
         self.lacks_provider
     }
 
-    /// The keys that a token with this header may have been signed with. A token or a key without a `kid` fits every other.
+    /// The keys that a token with this header may have been signed with. A token or a key without a `kid`
+    /// fits every other.
     pub(super) fn find<'a>(
         &'a self,
         algorithm: Algorithm,

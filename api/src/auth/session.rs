@@ -1,6 +1,8 @@
-//! Session tokens: a provider's token, shortened to fit into a cookie, and signed with a key that all nodes derive.
+//! Session tokens: a provider's token, shortened to fit into a cookie, and signed with a key that all nodes
+//! derive.
 //!
-//! For a named issuer, a session holds who the caller is, and not what it may do. So a change of the grants reaches it.
+//! For a named issuer, a session holds who the caller is, and not what it may do. So a change of the grants
+//! reaches it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -52,7 +54,8 @@ impl fmt::Debug for SessionKeys {
 }
 
 impl SessionKeys {
-    /// With keys of their own, sessions never pass as the cluster's tokens, not even at a node of an earlier version.
+    /// With keys of their own, sessions never pass as the cluster's tokens, not even at a node of an earlier
+    /// version.
     pub(super) fn derive(secrets: &[&[u8]]) -> Self {
         let derive =
             |secret: &&[u8]| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), SESSION_KID.as_bytes());

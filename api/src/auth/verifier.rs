@@ -32,7 +32,8 @@ impl Verifier {
         self.update(|trust| trust.keys = Arc::new(keys));
     }
 
-    /// Replaces the named issuers and the grants together. An issuer with the same name and `iss` as before keeps its keys.
+    /// Replaces the named issuers and the grants together. An issuer with the same name and `iss` as before
+    /// keeps its keys.
     pub fn set_issuers(&self, mut issuers: BTreeMap<String, NamedIssuer>, grants: &[Grant]) {
         self.update(|trust| {
             for (name, new) in &mut issuers {
@@ -80,7 +81,8 @@ impl Verifier {
         Ok(principal)
     }
 
-    /// Like [`Self::verify`]. If no key fits, the provider may have a new one, perhaps under an old name, so it is asked first.
+    /// Like [`Self::verify`]. If no key fits, the provider may have a new one, perhaps under an old name, so
+    /// it is asked first.
     ///
     /// # Errors
     /// Why the token is refused.
@@ -105,13 +107,15 @@ impl Verifier {
         }
     }
 
-    /// Whom a token with a valid signature names, even outside its lifetime. Only for reports: this authorises nothing.
+    /// Whom a token with a valid signature names, even outside its lifetime. Only for reports: this
+    /// authorises nothing.
     pub(crate) fn holder_of(&self, token: &str) -> Option<Arc<Principal>> {
         let verified = self.cache.get(&hash(token)).or_else(|| self.current().verify(token).ok())?;
         Some(verified.principal)
     }
 
-    /// A token for the same caller that fits into a cookie. `None` if there is no secret, or the caller's issuer is gone.
+    /// A token for the same caller that fits into a cookie. `None` if there is no secret, or the caller's
+    /// issuer is gone.
     pub fn issue_session(&self, caller: &Principal, until: Timestamp) -> Option<String> {
         let trust = self.current();
         trust.sessions.issue(caller, until, &trust)

@@ -67,7 +67,8 @@ impl Polls {
         self.last.get(service).is_some_and(|last| self.now.since(*last) <= MAX_POLL_GAP)
     }
 
-    /// Since when nobody has polled, if the service's messages wait for that reason. `wait` is that of its first due message.
+    /// Since when nobody has polled, if the service's messages wait for that reason. `wait` is that of its
+    /// first due message.
     pub(crate) fn unpolled_since(
         &self,
         service: &Service,
@@ -93,8 +94,8 @@ mod tests {
     use super::*;
     use crate::v1::tests::{at, with_stock};
 
-    /// Since when nobody has polled `stock`, 600 seconds after its registration. Each node has its uptime, and the age of its
-    /// last poll, in seconds.
+    /// Since when nobody has polled `stock`, 600 seconds after its registration. Each node has its uptime,
+    /// and the age of its last poll, in seconds.
     fn unpolled_since(nodes: &[(u64, Option<u64>)], in_flight: u64, has_old_node: bool) -> Option<Timestamp> {
         let name: ServiceName = "stock".parse().unwrap();
         let mut stock = Service::clone(&with_stock(CheckKind::None, Vec::new()).services[&name]);

@@ -35,8 +35,8 @@ pub(crate) struct RequestBody {
 }
 
 impl RequestBody {
-    /// The bytes of an optional object; `{}` if there are none. Many clients name a content type even if they send no body,
-    /// and generated ones send `null` for a body that is left out.
+    /// The bytes of an optional object; `{}` if there are none. Many clients name a content type even if they
+    /// send no body, and generated ones send `null` for a body that is left out.
     pub(crate) fn or_empty_object(&self) -> &[u8] {
         if matches!(self.bytes.trim_ascii(), b"" | b"null") { b"{}" } else { &self.bytes }
     }
@@ -60,7 +60,8 @@ pub(crate) async fn read_body(
     read_reserved(hub, media, body, limit, reservation).await
 }
 
-/// Reads the small body of a call that operates breakers. It is accepted no matter how many other bodies are being read.
+/// Reads the small body of a call that operates breakers. It is accepted no matter how many other bodies are
+/// being read.
 pub(crate) async fn read_priority_body(
     hub: &Arc<Hub>,
     headers: &HeaderMap,
@@ -115,8 +116,8 @@ pub(crate) async fn reject_body(hub: &Hub, body: Body) -> Result<(), Problem> {
     }
 }
 
-/// For calls with an optional body, if they [seem to have none](has_no_body). A body that comes nevertheless is refused, since it
-/// has no type.
+/// For calls with an optional body, if they [seem to have none](has_no_body). A body that comes nevertheless
+/// is refused, since it has no type.
 pub(crate) async fn reject_untyped_body(hub: &Hub, headers: &HeaderMap, body: Body) -> Result<(), Problem> {
     match reject_body(hub, body).await {
         Err(problem) if problem.code() == code::INVALID_FIELDS => media_type(headers, false).and(Ok(())),

@@ -89,15 +89,16 @@ impl Caller {
             && !hub.view.with(|state| state.revocations.covers(&self.0))
     }
 
-    /// Completes when the token is no longer valid. It polls: a subscription would wake each waiting call for every change of
-    /// the state.
+    /// Completes when the token is no longer valid. It polls: a subscription would wake each waiting call for
+    /// every change of the state.
     pub(crate) async fn invalidated(&self, hub: &Hub) {
         while self.is_still_valid(hub) {
             tokio::time::sleep(VALIDITY_POLL_INTERVAL).await;
         }
     }
 
-    /// Refuses a caller of a named issuer that no grant names. Any pod of a cluster, or any employee, can get such a token.
+    /// Refuses a caller of a named issuer that no grant names. Any pod of a cluster, or any employee, can get
+    /// such a token.
     pub(crate) fn require_grant(&self) -> Result<(), Problem> {
         let Some(identity) = self.0.identity.as_ref().filter(|_| self.0.grants.is_empty()) else {
             return Ok(());
@@ -181,7 +182,8 @@ impl Caller {
         self.0.has_scope(Scope::MessagesAdmin) || self.0.has_scope(Scope::MessagesTrack)
     }
 
-    /// Whether the message exists for the caller: it sees all, is its sender or target, or manages that target.
+    /// Whether the message exists for the caller: it sees all, is its sender or target, or manages that
+    /// target.
     pub(crate) fn can_see(&self, message: &Message) -> bool {
         self.can_see_all()
             || self.0.is_service(&message.sender)
@@ -194,7 +196,8 @@ impl Caller {
         self.0.is_target(&message.target, message.created_at) && message.topic_as_of().is_none()
     }
 
-    /// Whether the caller may see what the message says, too. Its target and its manager may only once it is released.
+    /// Whether the caller may see what the message says, too. Its target and its manager may only once it is
+    /// released.
     pub(crate) fn can_read_content(&self, record: &Record) -> bool {
         let message = &record.message;
         let is_party =

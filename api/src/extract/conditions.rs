@@ -1,5 +1,5 @@
-//! Conditions on what a caller has seen (RFC 9110, section 13): `If-Match` and `If-None-Match`, with the numbers that `ETag`
-//! shows.
+//! Conditions on what a caller has seen (RFC 9110, section 13): `If-Match` and `If-None-Match`, with the
+//! numbers that `ETag` shows.
 
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, HeaderName};
@@ -20,8 +20,9 @@ pub(crate) enum IfMatch {
 }
 
 impl IfMatch {
-    /// Picks the revision to send with the change, for a resource that is at `current` as far as this node knows. If that is not
-    /// one of the expected ones, it is the newest of those: this node may lag, and the state machine refuses a wrong one.
+    /// Picks the revision to send with the change, for a resource that is at `current` as far as this node
+    /// knows. If that is not one of the expected ones, it is the newest of those: this node may lag, and the
+    /// state machine refuses a wrong one.
     pub(crate) fn pick(&self, current: Option<u64>) -> Option<u64> {
         match self {
             Self::Any => None,
@@ -66,7 +67,8 @@ pub(crate) fn has_current_etag(headers: &HeaderMap, tag: &str) -> bool {
     entity_tags(headers, &IF_NONE_MATCH).any(|seen| seen == ANY || text(seen) == text(tag))
 }
 
-/// Refuses conditions where they have no effect. `If-Match: *` never has one, because only existing things can be changed.
+/// Refuses conditions where they have no effect. `If-Match: *` never has one, because only existing things
+/// can be changed.
 pub(crate) fn reject_preconditions(headers: &HeaderMap) -> Result<(), Problem> {
     match if_match(headers)? {
         None | Some(IfMatch::Any) => Ok(()),

@@ -1,5 +1,5 @@
-//! The cookie of a browser that has signed in. It holds the caller's token, so that every node can read it, and it counts only
-//! for pages that the hub itself serves.
+//! The cookie of a browser that has signed in. It holds the caller's token, so that every node can read it,
+//! and it counts only for pages that the hub itself serves.
 
 use axum::http::header::{COOKIE, HOST, ORIGIN};
 use axum::http::request::Parts;
@@ -12,8 +12,8 @@ pub const SESSION_COOKIE: &str = "message-hub-session";
 /// The longest token that fits: browsers drop larger cookies without a word.
 pub(crate) const MAX_TOKEN_BYTES: usize = 4_000;
 
-/// The cookie that signs a browser in with `token`, or out without one. Scripts cannot read it. Only a page that was loaded over
-/// plain HTTP gets a cookie that browsers also send over plain HTTP.
+/// The cookie that signs a browser in with `token`, or out without one. Scripts cannot read it. Only a page
+/// that was loaded over plain HTTP gets a cookie that browsers also send over plain HTTP.
 pub(crate) fn session_cookie(headers: &HeaderMap, token: Option<&str>) -> Option<HeaderValue> {
     let is_plain = headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"http://"));
     let secure = if is_plain { "" } else { "; Secure" };

@@ -8,8 +8,8 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use tokio_util::sync::CancellationToken;
 
-/// Whether the client of an HTTP/1 connection has stopped sending. It may have left, or may still read: the server cannot tell.
-/// So a long poll responds at once, which serves the one and frees the slot of the other.
+/// Whether the client of an HTTP/1 connection has stopped sending. It may have left, or may still read: the
+/// server cannot tell. So a long poll responds at once, which serves the one and frees the slot of the other.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HalfClose(Arc<InputState>);
 

@@ -1,4 +1,5 @@
-//! What a request says besides its body: the parameters of its query, ids in its path, and its idempotency key.
+//! What a request says besides its body: the parameters of its query, ids in its path, and its idempotency
+//! key.
 
 use std::str::FromStr;
 

@@ -1,5 +1,5 @@
-//! Leaves the tenant out of a request's idempotency hash. An SDK adds it by itself to what a handler sends, so the repeat of a
-//! newer SDK must match the first request of an older one.
+//! Leaves the tenant out of a request's idempotency hash. An SDK adds it by itself to what a handler sends,
+//! so the repeat of a newer SDK must match the first request of an older one.
 
 use std::borrow::Cow;
 

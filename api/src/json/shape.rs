@@ -1,4 +1,5 @@
-//! The first look at a JSON value: an object's fields, with their values as text, or the type of anything else.
+//! The first look at a JSON value: an object's fields, with their values as text, or the type of anything
+//! else.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! Keeps a wrong clock out of ids, deadlines and other stored times. A node that has reached no other since its start has only its
-//! own clock.
+//! Keeps a wrong clock out of ids, deadlines and other stored times. A node that has reached no other since
+//! its start has only its own clock.
 
 use axum::http::Method;
 use hub_core::port::ReadError;

@@ -10,7 +10,8 @@ use tower_http::compression::predicate::{NotForContentType, Predicate, SizeAbove
 /// Smaller responses fit into one packet, so compressing them gains nothing.
 const MIN_COMPRESSED_BYTES: u64 = 1_400;
 
-/// Compresses all but event streams, which must not wait for a full buffer, and backups, which are compressed already.
+/// Compresses all but event streams, which must not wait for a full buffer, and backups, which are compressed
+/// already.
 pub(super) fn layer() -> CompressionLayer<impl Predicate> {
     let predicate = SizeAbove::new(MIN_COMPRESSED_BYTES)
         .and(NotForContentType::SSE)
@@ -19,8 +20,8 @@ pub(super) fn layer() -> CompressionLayer<impl Predicate> {
     CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(predicate)
 }
 
-/// Ignores that a client refuses uncompressed responses. Otherwise, the compression layer could replace any response with "not
-/// acceptable", even one that says that a message was accepted.
+/// Ignores that a client refuses uncompressed responses. Otherwise, the compression layer could replace any
+/// response with "not acceptable", even one that says that a message was accepted.
 pub(super) fn allow_identity_encoding(mut request: Request) -> Request {
     if let Some(accepted) = request.headers().get(ACCEPT_ENCODING).and_then(strip_identity_exclusions) {
         request.headers_mut().insert(ACCEPT_ENCODING, accepted);

@@ -1,5 +1,6 @@
-//! The layers around all routes, from outside to inside: CORS, compression, `handle_request` (the limit on requests in flight,
-//! tracing, panics, problems, metrics and the log), the checks of the formats and the clock, `If-None-Match`, and wall-clock dates.
+//! The layers around all routes, from outside to inside: CORS, compression, `handle_request` (the limit on
+//! requests in flight, tracing, panics, problems, metrics and the log), the checks of the formats and the
+//! clock, `If-None-Match`, and wall-clock dates.
 
 mod clock;
 mod compression;
@@ -60,8 +61,8 @@ pub(crate) fn with_middleware<S: Clone + Send + Sync + 'static>(
 /// How long a browser may remember the permissions.
 const CORS_MAX_AGE: Duration = Duration::from_secs(3_600);
 
-/// Allows pages of these origins to send any header, and to read every response. They need a token of their own: cookies are never
-/// allowed. `None` without origins.
+/// Allows pages of these origins to send any header, and to read every response. They need a token of their
+/// own: cookies are never allowed. `None` without origins.
 fn cors(origins: &[String]) -> Option<CorsLayer> {
     let origins: Vec<HeaderValue> = origins.iter().filter_map(|origin| origin.parse().ok()).collect();
     (!origins.is_empty()).then(|| {
@@ -166,7 +167,8 @@ async fn handle_request(State(hub): State<Arc<Hub>>, mut request: Request, next:
     finish_response(&hub, &context, response)
 }
 
-/// Whether an HTTP/1.1 request does not have exactly one `Host` header. It must be refused (RFC 9112, section 3.2).
+/// Whether an HTTP/1.1 request does not have exactly one `Host` header. It must be refused (RFC 9112, section
+/// 3.2).
 fn has_invalid_host(request: &Request) -> bool {
     request.version() == Version::HTTP_11 && request.headers().get_all(HOST).iter().count() != 1
 }
@@ -258,7 +260,8 @@ fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("unknown")
 }
 
-/// Handles a request with real dates instead of the cluster's time, which is wrong if the cluster was founded with a wrong clock.
+/// Handles a request with real dates instead of the cluster's time, which is wrong if the cluster was founded
+/// with a wrong clock.
 async fn with_wall_clock_dates(hub: &Hub, request: Request, next: Next) -> Response {
     let now = hub.clock.moment();
     if now.time == now.date {

@@ -17,10 +17,12 @@ tokio::task_local! {
     pub(super) static PAGE: Arc<PageContext>;
 }
 
-/// A page for people while it is made. The console calls the API in this process. These calls belong to the request for the page:
-/// they do not count towards the limit on requests in flight, and are neither counted nor logged as further requests.
+/// A page for people while it is made. The console calls the API in this process. These calls belong to the
+/// request for the page: they do not count towards the limit on requests in flight, and are neither counted
+/// nor logged as further requests.
 pub(super) struct PageContext {
-    /// The trace id of the request for the page. Problems on the page show it, so that people find the request in the log.
+    /// The trace id of the request for the page. Problems on the page show it, so that people find the
+    /// request in the log.
     pub(super) id: Option<Arc<str>>,
     pub(super) caller: CallerSlot,
     /// The responses to its calls that were problems.
@@ -36,7 +38,8 @@ impl PageContext {
         self.problems.lock().push((status, problem));
     }
 
-    /// Why the page has an error status: because a call had the same one, or because the console itself refused it.
+    /// Why the page has an error status: because a call had the same one, or because the console itself
+    /// refused it.
     fn rejection(&self, status: StatusCode) -> Option<PageRejection> {
         if !(status.is_client_error() || status.is_server_error()) {
             return None;

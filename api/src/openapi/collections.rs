@@ -1,8 +1,9 @@
 //! The optional lists and maps of requests.
 //!
-//! Java clients from openapi-generator send `[]` or `{}` for one that the caller has not set, unless it is nullable. That means
-//! something else: no subscriber instead of all. The type `null` would be untrue, since access rules refuse it, and would change
-//! the SDKs' types. So they get `x-nullable`, which the generator reads and validators ignore.
+//! Java clients from openapi-generator send `[]` or `{}` for one that the caller has not set, unless it is
+//! nullable. That means something else: no subscriber instead of all. The type `null` would be untrue, since
+//! access rules refuse it, and would change the SDKs' types. So they get `x-nullable`, which the generator
+//! reads and validators ignore.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
-//! What generators of clients need and the handlers' types do not say: that bodies take no unknown fields, that free objects
-//! take any, and which enums are closed.
+//! What generators of clients need and the handlers' types do not say: that bodies take no unknown fields,
+//! that free objects take any, and which enums are closed.
 //!
-//! In requests the values are closed. In responses any other text is allowed, too, because later versions may add values.
+//! In requests the values are closed. In responses any other text is allowed, too, because later versions may
+//! add values.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +58,8 @@ pub(super) fn complete(components: &mut Components) {
     }
 }
 
-/// Makes one object of a struct with a flattened, inline field. As parts, each would refuse the fields of the other.
+/// Makes one object of a struct with a flattened, inline field. As parts, each would refuse the fields of the
+/// other.
 fn merge(parts: &AllOf) -> Object {
     let mut whole = Object::new();
     (whole.description, whole.example) = (parts.description.clone(), parts.example.clone());
@@ -119,8 +121,8 @@ impl EnumProperty {
 
     /// A schema that takes any text, in the set or not.
     ///
-    /// In this form, openapi-generator gives the field the enum's type. For "the enum or a string", it makes a wrapper that
-    /// equals no value of the enum.
+    /// In this form, openapi-generator gives the field the enum's type. For "the enum or a string", it makes
+    /// a wrapper that equals no value of the enum.
     fn open(self) -> RefOr<Schema> {
         let known = Ref::from_schema_name(self.set);
         let mut unknown = Object::with_type(SchemaType::AnyValue);

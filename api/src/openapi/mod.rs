@@ -1,4 +1,5 @@
-//! Generates the OpenAPI document from the handlers, and checks that `openapi.json`, which nodes serve, equals it.
+//! Generates the OpenAPI document from the handlers, and checks that `openapi.json`, which nodes serve,
+//! equals it.
 
 mod collections;
 mod constraints;

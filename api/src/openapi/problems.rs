@@ -1,4 +1,5 @@
-//! The problems that each operation can return, and the scopes it needs. They are added to every operation of the document.
+//! The problems that each operation can return, and the scopes it needs. They are added to every operation of
+//! the document.
 
 use std::collections::BTreeMap;
 

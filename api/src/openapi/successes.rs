@@ -1,7 +1,8 @@
 //! Operations whose successes have different bodies.
 //!
-//! Clients from openapi-generator read every 2xx with the schema of the first, so that one must cover the others. A union
-//! would not do: Java ignores missing and unknown fields, and so always takes its first member.
+//! Clients from openapi-generator read every 2xx with the schema of the first, so that one must cover the
+//! others. A union would not do: Java ignores missing and unknown fields, and so always takes its first
+//! member.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,8 @@ pub(super) fn widen_first(operation: &mut Operation, schemas: &mut BTreeMap<Stri
     schemas.insert(name.to_owned(), wide.into());
 }
 
-/// Programs rely on the required fields of a released schema, so it is widened in place only if it keeps them all.
+/// Programs rely on the required fields of a released schema, so it is widened in place only if it keeps them
+/// all.
 fn wide_name(first: &str) -> &str {
     match first {
         "DecidedView" => "BeginTransactionResult",

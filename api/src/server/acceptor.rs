@@ -62,7 +62,8 @@ pub(super) async fn handshake(
     }
 }
 
-/// Sends the reason in plain text. Reads the caller's data first, because otherwise it would never see the response.
+/// Sends the reason in plain text. Reads the caller's data first, because otherwise it would never see the
+/// response.
 async fn reject_plaintext(mut stream: Stream) -> std::io::Result<()> {
     let problem =
         Problem::new(code::BAD_REQUEST, "this port accepts only HTTPS: begin the URL with https://");

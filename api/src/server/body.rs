@@ -1,5 +1,5 @@
-//! The bodies of requests and responses. The first fails if its client stops sending halfway; the second tells its connection when
-//! it has ended. What a handler leaves unread of a request is read here.
+//! The bodies of requests and responses. The first fails if its client stops sending halfway; the second
+//! tells its connection when it has ended. What a handler leaves unread of a request is read here.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -38,8 +38,8 @@ impl UnreadBody {
     }
 }
 
-/// Reads on for a moment before a request is answered early. Otherwise, its client would see a broken connection instead of the
-/// answer.
+/// Reads on for a moment before a request is answered early. Otherwise, its client would see a broken
+/// connection instead of the answer.
 pub(crate) async fn drain(mut body: impl HttpBody<Data = Bytes> + Unpin) {
     let all = async {
         let mut left = MAX_DRAIN_BYTES;
@@ -53,7 +53,8 @@ pub(crate) async fn drain(mut body: impl HttpBody<Data = Bytes> + Unpin) {
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, all).await;
 }
 
-/// A request's body. The connection hides the end of its input from the HTTP library, so this detects a body that is cut short.
+/// A request's body. The connection hides the end of its input from the HTTP library, so this detects a body
+/// that is cut short.
 pub(super) struct IncomingBody {
     /// `None` once it has arrived or broken off.
     body: Option<Incoming>,
@@ -89,8 +90,8 @@ impl HttpBody for IncomingBody {
         let Some(body) = &mut this.body else { return Poll::Ready(None) };
         let frame = match Pin::new(&mut *body).poll_frame(cx) {
             Poll::Ready(frame) => frame.map(|frame| frame.map_err(BoxError::from)),
-            // The library reads only after it has passed on everything that it had, so nothing more can come. It polls the
-            // handler after each read.
+            // The library reads only after it has passed on everything that it had, so nothing more can come.
+            // It polls the handler after each read.
             Poll::Pending if this.activity.half_close.is_set() => {
                 Some(Err("the client closed the connection".into()))
             }

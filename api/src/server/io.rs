@@ -1,6 +1,6 @@
-//! A connection with time limits: for a header to arrive, for the wait until the next request, and for a client that watches to
-//! take what it is sent. The HTTP library drops a request as soon as it reads the end of the input, so the connection holds that
-//! end back until the response is written.
+//! A connection with time limits: for a header to arrive, for the wait until the next request, and for a
+//! client that watches to take what it is sent. The HTTP library drops a request as soon as it reads the end
+//! of the input, so the connection holds that end back until the response is written.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -102,7 +102,8 @@ pub(super) struct TimeoutStream {
     header: Option<(Instant, usize)>,
     /// Whether the first line of that header is still arriving.
     first_line: bool,
-    /// Whether the connection uses HTTP/2, whose frames also arrive between requests. `None` until the first bytes have arrived.
+    /// Whether the connection uses HTTP/2, whose frames also arrive between requests. `None` until the first
+    /// bytes have arrived.
     http2: Option<bool>,
     timer: Option<(Pin<Box<Sleep>>, Instant)>,
     /// Our own output, which is sent before anything else.
@@ -157,7 +158,8 @@ impl TimeoutStream {
         self.first_line = self.first_line && !bytes.contains(&b'\n');
     }
 
-    /// When the connection times out, and why. `None` while a request is in progress: it has its own deadline.
+    /// When the connection times out, and why. `None` while a request is in progress: it has its own
+    /// deadline.
     fn deadline(&mut self) -> Option<(Instant, usize)> {
         if self.activity.in_flight.load(Ordering::Relaxed) > 0 {
             self.header = None;
@@ -176,8 +178,8 @@ impl TimeoutStream {
         Some((self.activity.idle_since() + self.idle_timeout, IDLE_TIMEOUT))
     }
 
-    /// Called when there is nothing to read. Ready once that has lasted too long. The timer is reset only when it has fired or
-    /// would fire too late, not for every request.
+    /// Called when there is nothing to read. Ready once that has lasted too long. The timer is reset only
+    /// when it has fired or would fire too late, not for every request.
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             let deadline = self.deadline();
@@ -207,8 +209,8 @@ impl TimeoutStream {
         }
     }
 
-    /// After a response, the layer above reads again only when it is woken. The socket does not do that for an idle connection,
-    /// nor a second time for the end of the input.
+    /// After a response, the layer above reads again only when it is woken. The socket does not do that for
+    /// an idle connection, nor a second time for the end of the input.
     fn resume_reading(&mut self, cx: &mut Context<'_>) {
         let is_overdue = self.needs_timer && self.poll_timeout(cx).is_ready();
         if is_overdue || (self.is_eof_deferred && !self.has_pending_response()) {
@@ -223,14 +225,15 @@ impl TimeoutStream {
             let seconds = self.header_timeout.get().as_secs_f32();
             let detail = format!("the request's header did not arrive within {seconds} s");
             let response = raw::problem_response(&Problem::new(code::HEADER_TIMEOUT, detail));
-            // A peer that sends nothing may not read either. Whatever it does not read is lost with the connection.
+            // A peer that sends nothing may not read either. Whatever it does not read is lost with the
+            // connection.
             let _best_effort = Pin::new(&mut self.stream).poll_write(cx, &response).is_ready()
                 && Pin::new(&mut self.stream).poll_flush(cx).is_ready();
         }
     }
 
-    /// Replaces `output` if it is the library's own response to a header that never became a request; `false` if it is not. The
-    /// replacement is sent before all other output.
+    /// Replaces `output` if it is the library's own response to a header that never became a request; `false`
+    /// if it is not. The replacement is sent before all other output.
     fn replace_error_response(&mut self, output: &[u8]) -> bool {
         let begun = self.activity.requests_started.load(Ordering::Relaxed);
         if self.http2 == Some(true)
@@ -244,8 +247,8 @@ impl TimeoutStream {
         true
     }
 
-    /// Passes on the result of a write. Fails once a client that watches has taken nothing for too long: its response would stay
-    /// in memory. It can come back and resume.
+    /// Passes on the result of a write. Fails once a client that watches has taken nothing for too long: its
+    /// response would stay in memory. It can come back and resume.
     fn with_write_timeout<T>(
         &mut self,
         cx: &mut Context<'_>,

@@ -117,8 +117,8 @@ impl Server {
         Self { router, ..self }
     }
 
-    /// Accepts until `stop`, then lets requests end for [`ServerOptions::drain_limit`], or until `abort`. When it
-    /// returns no connection is left.
+    /// Accepts until `stop`, then lets requests end for [`ServerOptions::drain_limit`], or until `abort`.
+    /// When it returns no connection is left.
     pub async fn run(self, listeners: Vec<TcpListener>, stop: CancellationToken, abort: CancellationToken) {
         let connections = TaskTracker::new();
         let force_close = abort.child_token();
@@ -165,8 +165,8 @@ impl Server {
         connections.wait().await;
     }
 
-    /// The next connection, once a slot is free. `None` when accepting failed. Then it pauses first, since the cause
-    /// (too few file descriptors) does not disappear at once.
+    /// The next connection, once a slot is free. `None` when accepting failed. Then it pauses first, since
+    /// the cause (too few file descriptors) does not disappear at once.
     async fn accept(&self, listeners: &[TcpListener]) -> Option<TcpStream> {
         while self.open_connections.load(Ordering::Relaxed) >= *self.options.max_connections.get() {
             self.connection_closed.notified().await;
@@ -191,7 +191,8 @@ impl Server {
     }
 
     async fn serve(self: Arc<Self>, stream: TcpStream, stop: &CancellationToken) {
-        // Otherwise, small answers would wait for the peer's delayed acknowledgement. If this fails, they are merely slower.
+        // Otherwise, small answers would wait for the peer's delayed acknowledgement. If this fails, they are
+        // merely slower.
         let _only_slower = stream.set_nodelay(true);
         let origin = stream.peer_addr().ok().map(|address| PeerAddr(address.ip()));
         let header_timeout = *self.options.header_timeout.get();

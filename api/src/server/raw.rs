@@ -17,9 +17,9 @@ pub(super) fn problem_response(problem: &Problem) -> Vec<u8> {
     [head.into_bytes(), body].concat()
 }
 
-/// Replaces the plain responses that the HTTP library gives to headers it cannot read; `None` for all other output. Our own responses
-/// can be recognized by the name of the node. With `first_line`, the header was still in its first line, so what was too large is
-/// the target.
+/// Replaces the plain responses that the HTTP library gives to headers it cannot read; `None` for all other
+/// output. Our own responses can be recognized by the name of the node. With `first_line`, the header was
+/// still in its first line, so what was too large is the target.
 pub(super) fn replacement_for(output: &[u8], first_line: bool) -> Option<Vec<u8>> {
     const REPLACEMENTS: [(&[u8], Code, &str); 3] = [
         (b"HTTP/1.1 400 ", code::BAD_REQUEST, "the request's header is not well-formed HTTP/1.1"),

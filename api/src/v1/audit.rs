@@ -48,7 +48,8 @@ pub struct AuditView {
     /// The affected service, message or node.
     #[schema(value_type = String, example = "inventory")]
     pub target: Arc<str>,
-    /// Why, in the operator's words. For `access.rule`, `erasure.end`, `job.start` and `job.end`: the rule, the filter or the counts.
+    /// Why, in the operator's words. For `access.rule`, `erasure.end`, `job.start` and `job.end`: the rule,
+    /// the filter or the counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub reason: Option<Arc<str>>,
@@ -73,11 +74,11 @@ pub struct AuditPage {
 
 /// List operator actions
 ///
-/// Newest first: who, what, when, and why. The list may lag slightly. Every change of a circuit breaker is recorded, even if
-/// a node fails meanwhile. Every other action has two records: `ACTION.asked` for the request, then `ACTION` if it succeeded
-/// or `ACTION.refused` if not. If neither follows, the outcome is unknown. While the message store does not answer, operators
-/// can still act, but only the node's log records it. What a service does for itself is listed only if it concerns an
-/// operator's decision.
+/// Newest first: who, what, when, and why. The list may lag slightly. Every change of a circuit breaker is
+/// recorded, even if a node fails meanwhile. Every other action has two records: `ACTION.asked` for the
+/// request, then `ACTION` if it succeeded or `ACTION.refused` if not. If neither follows, the outcome is
+/// unknown. While the message store does not answer, operators can still act, but only the node's log records
+/// it. What a service does for itself is listed only if it concerns an operator's decision.
 #[utoipa::path(
     get,
     path = "/api/v1/audit",

@@ -1,5 +1,5 @@
-//! What every read and write of the control state shares: barriers, request ids, and the headers that describe the state that
-//! was read.
+//! What every read and write of the control state shares: barriers, request ids, and the headers that
+//! describe the state that was read.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -27,7 +27,8 @@ use crate::problem::Problem;
 
 /// `Hub-Revision`: the log index that was read or written.
 pub(crate) const HUB_REVISION: HeaderName = HeaderName::from_static("hub-revision");
-/// `Hub-Consistency`: `linearizable`, or `stale` for a response that may lag, as lists of messages always may.
+/// `Hub-Consistency`: `linearizable`, or `stale` for a response that may lag, as lists of messages always
+/// may.
 pub(crate) const HUB_CONSISTENCY: HeaderName = HeaderName::from_static("hub-consistency");
 /// `Hub-Known-Leader`: the leader of `control`, as this node knows.
 pub(crate) const HUB_KNOWN_LEADER: HeaderName = HeaderName::from_static("hub-known-leader");
@@ -145,7 +146,8 @@ fn decode_header(value: &HeaderValue) -> Cow<'_, str> {
     std::str::from_utf8(bytes).map_or_else(latin_1, Cow::Borrowed)
 }
 
-/// The text without control characters, cut to the length that an audit record can hold; `None` if nothing is left.
+/// The text without control characters, cut to the length that an audit record can hold; `None` if nothing is
+/// left.
 pub(super) fn audit_text(text: &str) -> Option<Arc<str>> {
     let text: String = text.chars().filter(|char| !char.is_control()).collect();
     let text = text.trim();
@@ -200,9 +202,9 @@ impl ChangeRequest {
         self.reason.as_deref().and_then(audit_text)
     }
 
-    /// Runs an operator's action, and records it in the audit log: `ACTION.asked` before it is tried, then `ACTION` if it
-    /// succeeded, or `ACTION.refused` if it certainly had no effect. If this process ends or the caller disconnects
-    /// meanwhile, only the first record remains: the outcome is unknown.
+    /// Runs an operator's action, and records it in the audit log: `ACTION.asked` before it is tried, then
+    /// `ACTION` if it succeeded, or `ACTION.refused` if it certainly had no effect. If this process ends or
+    /// the caller disconnects meanwhile, only the first record remains: the outcome is unknown.
     pub(crate) async fn audited<T>(
         &self,
         hub: &Hub,
@@ -280,7 +282,8 @@ pub(crate) async fn submit(
     }
 }
 
-/// Writes audit records. If the store does not accept them, the action continues, and only the node's log has them.
+/// Writes audit records. If the store does not accept them, the action continues, and only the node's log has
+/// them.
 pub(crate) async fn write_audit_records(hub: &Hub, records: Vec<audit::Record>) {
     let deadline = hub.clock.instant() + AUDIT_TIMEOUT;
     let written = hub.store_call(deadline, hub.audit.write(records.clone(), deadline)).await;
@@ -289,7 +292,8 @@ pub(crate) async fn write_audit_records(hub: &Hub, records: Vec<audit::Record>) 
     }
 }
 
-/// The problem if the state machine's reply to a change is about something else. `what` is what was to be changed.
+/// The problem if the state machine's reply to a change is about something else. `what` is what was to be
+/// changed.
 pub(crate) fn unexpected_reply(reply: &Reply, what: &str) -> Problem {
     tracing::error!(?reply, "unexpected reply to a change of {what}");
     Problem::internal()

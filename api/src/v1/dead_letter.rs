@@ -53,8 +53,9 @@ pub struct DeadLetterView {
 
 /// List dead letters
 ///
-/// Newest message first, without attempts. Lists may lag slightly behind writes. A page may hold fewer than `limit` messages
-/// although more follow (large messages, rare matches): only a null `next_cursor` marks the end.
+/// Newest message first, without attempts. Lists may lag slightly behind writes. A page may hold fewer than
+/// `limit` messages although more follow (large messages, rare matches): only a null `next_cursor` marks the
+/// end.
 #[utoipa::path(
     get,
     path = "/api/v1/dead-letters",

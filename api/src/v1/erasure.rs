@@ -44,7 +44,8 @@ struct ErasureView {
     saga_id: Option<SagaId>,
     /// The messages that keep their content. Repeat the call once they have ended.
     skipped: Vec<SkippedMessageView>,
-    /// Set if the search for resends has stopped at this time. Later ones keep their content: erase them with a job.
+    /// Set if the search for resends has stopped at this time. Later ones keep their content: erase them with
+    /// a job.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     resends_searched_to: Option<Timestamp>,
@@ -75,8 +76,9 @@ impl From<ErasureReport> for ErasureView {
 
 /// Erase the content of a message
 ///
-/// Removes the content, the metadata and the target's responses of a message that has ended. The record stays, and cannot be sent
-/// again. It is erased with its resends, a publication with its copies, and the message of a saga with that whole saga. A repeat is safe.
+/// Removes the content, the metadata and the target's responses of a message that has ended. The record
+/// stays, and cannot be sent again. It is erased with its resends, a publication with its copies, and the
+/// message of a saga with that whole saga. A repeat is safe.
 #[utoipa::path(
     delete,
     path = "/api/v1/messages/{id}/content",
@@ -122,7 +124,8 @@ async fn erase_message(
 
 /// Erase the content of a saga
 ///
-/// Removes the contents, the metadata and the replies of a saga that has ended, and erases its messages. A repeat is safe.
+/// Removes the contents, the metadata and the replies of a saga that has ended, and erases its messages. A
+/// repeat is safe.
 #[utoipa::path(
     delete,
     path = "/api/v1/sagas/{id}/content",

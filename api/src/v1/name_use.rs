@@ -1,5 +1,5 @@
-//! The work that depends on the name of a service or a topic. Messages, sagas and schedules know their target only by its name, so
-//! removing it can leave them unfinished, and reusing it can hand them to someone else.
+//! The work that depends on the name of a service or a topic. Messages, sagas and schedules know their target
+//! only by its name, so removing it can leave them unfinished, and reusing it can hand them to someone else.
 
 use std::time::{Duration, Instant};
 
@@ -83,7 +83,8 @@ pub(super) async fn check_new_service(hub: &Hub, name: &ServiceName) -> Result<(
     Err(Problem::new(code::NAME_IN_USE, detail))
 }
 
-/// Whether the unused name was last a topic's. Of a deletion under the formats of 0.3, only schedules can tell.
+/// Whether the unused name was last a topic's. Of a deletion under the formats of 0.3, only schedules can
+/// tell.
 fn was_topic(state: &State, name: &ServiceName) -> bool {
     state.deleted_topics.contains_key(name)
         || (!state.services.contains_key(name) && schedules(state, name, true).is_some())
@@ -134,7 +135,8 @@ async fn messages(hub: &Hub, name: &ServiceName) -> Result<Vec<String>, Problem>
     Ok(kinds.into_iter().flatten().collect())
 }
 
-/// On a node that lags, counters and lists leave out the newest messages. Reading any message makes the node catch up.
+/// On a node that lags, counters and lists leave out the newest messages. Reading any message makes the node
+/// catch up.
 async fn catch_up(hub: &Hub) -> Result<(), Problem> {
     let deadline = hub.deadline();
     let any = hub.store.get(hub.ids.message_id(hub.clock.now()), Consistency::Linearizable, deadline);

@@ -1,5 +1,5 @@
-//! What a caller may do to one service or topic without a scope for all: as its manager, or as the target of a dead letter.
-//! Every route that allows this asks here. Any other route needs its scope.
+//! What a caller may do to one service or topic without a scope for all: as its manager, or as the target of
+//! a dead letter. Every route that allows this asks here. Any other route needs its scope.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,7 +61,8 @@ impl Caller {
         }
     }
 
-    /// The managed names that can have messages, as far as the registry, the backlogs and the patterns show them.
+    /// The managed names that can have messages, as far as the registry, the backlogs and the patterns show
+    /// them.
     pub(super) fn managed_targets(
         &self,
         state: &State,
@@ -92,8 +93,8 @@ impl Caller {
         }
     }
 
-    /// Whether the job names a target for all of whose messages the caller may do that. It leaves the steps of sagas alone, unless
-    /// it names their ids.
+    /// Whether the job names a target for all of whose messages the caller may do that. It leaves the steps
+    /// of sagas alone, unless it names their ids.
     pub(super) fn may_run(&self, spec: &JobSpec) -> bool {
         let Some(target) = &spec.selector.target else { return false };
         let is_target =
@@ -110,7 +111,8 @@ impl Caller {
         self.0.has_scope(Scope::MessagesAdmin) || self.may_run(&job.spec) || job.spec.by == self.author_name()
     }
 
-    /// Of the jobs that it sees, a service stops its own, and a manager also those of the service and of other managers.
+    /// Of the jobs that it sees, a service stops its own, and a manager also those of the service and of
+    /// other managers.
     pub(super) fn require_job_stop(&self, job: &Job) -> Result<(), Problem> {
         let JobSpec { by, selector, .. } = &job.spec;
         let managed = selector.target.as_ref().filter(|target| self.0.manages(target));
@@ -170,7 +172,8 @@ impl ChangeRequest {
     }
 }
 
-/// Refuses to undo what `by` has decided, unless that was a manager, too. An unknown author counts as an operator.
+/// Refuses to undo what `by` has decided, unless that was a manager, too. An unknown author counts as an
+/// operator.
 pub(super) fn require_manager_decision(by: Option<&str>, what: &str, operator: Scope) -> Result<(), Problem> {
     if by.is_some_and(|by| by.starts_with(MANAGER_PREFIX)) {
         return Ok(());

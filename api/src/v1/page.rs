@@ -46,7 +46,8 @@ impl<K: FromStr + Display + Clone> Pager<K> {
 pub(crate) type ServicePager = Pager<ServiceName>;
 
 impl ServicePager {
-    /// The items of the page, and where the next one starts. `show` gives `None` for a service that is left out.
+    /// The items of the page, and where the next one starts. `show` gives `None` for a service that is left
+    /// out.
     pub(crate) fn page<T>(
         &self,
         state: &State,

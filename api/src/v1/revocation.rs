@@ -106,8 +106,8 @@ struct RevocationPage<'a> {
 
 /// Revoke tokens
 ///
-/// Every node that the leader reaches refuses them within a second, and ends their waiting calls. For a subject, the response
-/// takes up to a second, so that a token which is issued after it is valid.
+/// Every node that the leader reaches refuses them within a second, and ends their waiting calls. For a
+/// subject, the response takes up to a second, so that a token which is issued after it is valid.
 #[utoipa::path(
     post,
     path = "/api/v1/revocations",

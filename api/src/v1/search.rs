@@ -1,4 +1,5 @@
-//! What the searches without an index share: how long one request searches, and reading the archive backwards.
+//! What the searches without an index share: how long one request searches, and reading the archive
+//! backwards.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -34,7 +35,8 @@ pub(super) async fn read_archive(
     Ok(rows)
 }
 
-/// Reads the archive from the highest id down. The stores read it only upwards, so a range is halved until one read covers it.
+/// Reads the archive from the highest id down. The stores read it only upwards, so a range is halved until
+/// one read covers it.
 pub(super) struct ArchiveWalk {
     /// Where the unread ranges start, ascending. Each ends where the next one starts.
     starts: Vec<Uuid>,

@@ -129,8 +129,8 @@ async fn who(
 
 /// Sign in from a browser
 ///
-/// Puts the token into a cookie that scripts cannot read. From then on, pages that this hub serves can leave the token out, as
-/// `EventSource` has to. The cookie has the token's rights, and ends with it.
+/// Puts the token into a cookie that scripts cannot read. From then on, pages that this hub serves can leave
+/// the token out, as `EventSource` has to. The cookie has the token's rights, and ends with it.
 #[utoipa::path(
     post,
     path = "/api/v1/session",

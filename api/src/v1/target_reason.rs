@@ -1,5 +1,5 @@
-//! Reads what a target has said about a failed attempt, for summaries. It is stored only with the attempt, because it may quote
-//! the content.
+//! Reads what a target has said about a failed attempt, for summaries. It is stored only with the attempt,
+//! because it may quote the content.
 
 use std::time::Duration;
 

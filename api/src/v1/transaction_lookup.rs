@@ -53,8 +53,8 @@ impl FoundTransaction {
     }
 }
 
-/// Looks in this node's state, then in a fresh one, then in the archive. Distinguishes an id that this cluster never issued
-/// from one whose record was deleted; without a quorum it does not guess.
+/// Looks in this node's state, then in a fresh one, then in the archive. Distinguishes an id that this
+/// cluster never issued from one whose record was deleted; without a quorum it does not guess.
 pub(super) async fn find(
     hub: &Hub,
     id: TransactionId,
@@ -112,8 +112,8 @@ fn foreign_transaction(caller: &Caller) -> Problem {
     Problem::new(code::FOREIGN_TRANSACTION, detail)
 }
 
-/// The part that the caller may see: everything if it began the transaction or operates the cluster, its own part if it takes
-/// part, otherwise nothing.
+/// The part that the caller may see: everything if it began the transaction or operates the cluster, its own
+/// part if it takes part, otherwise nothing.
 pub(super) fn visible(caller: &Caller, transaction: &Arc<Transaction>) -> Option<Arc<Transaction>> {
     if require_owner(caller, transaction).is_ok() {
         return Some(Arc::clone(transaction));
@@ -134,8 +134,8 @@ pub(super) fn require_visible(
     visible(caller, transaction).map_or_else(|| Err(foreign_transaction(caller)), Ok)
 }
 
-/// Fails unless the caller may send messages in it. Whether it accepts more is decided when they join: a repeated request is
-/// told that its messages have joined, whatever has happened since.
+/// Fails unless the caller may send messages in it. Whether it accepts more is decided when they join: a
+/// repeated request is told that its messages have joined, whatever has happened since.
 pub(super) async fn may_send_in(
     hub: &Hub,
     caller: &Caller,

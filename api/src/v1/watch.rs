@@ -1,4 +1,5 @@
-//! Waiting for a part of the control state to change: by long poll, or as a stream of events. Nothing here polls.
+//! Waiting for a part of the control state to change: by long poll, or as a stream of events. Nothing here
+//! polls.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -73,8 +74,9 @@ impl WatchQuery {
     }
 }
 
-/// Answers a watch: at once without `index`, or if the content has changed since; otherwise on the next change, or when the
-/// wait is over. With `Accept: text/event-stream`, the client gets every change from then on.
+/// Answers a watch: at once without `index`, or if the content has changed since; otherwise on the next
+/// change, or when the wait is over. With `Accept: text/event-stream`, the client gets every change from then
+/// on.
 pub(crate) async fn watch<W: WatchSource>(
     hub: &Arc<Hub>,
     caller: Caller,
@@ -110,8 +112,8 @@ pub(crate) async fn watch<W: WatchSource>(
     Ok(response)
 }
 
-/// Whether this cluster has, or may have, reached the index. A recovered cluster counts from an earlier index, and its
-/// clients must not wait for an index they already had. A node that may lag cannot tell.
+/// Whether this cluster has, or may have, reached the index. A recovered cluster counts from an earlier
+/// index, and its clients must not wait for an index they already had. A node that may lag cannot tell.
 fn is_plausible_index(since: u64, hub: &Hub, consistency: Consistency) -> bool {
     consistency == Consistency::Stale || since <= hub.view.current().revision
 }
@@ -134,7 +136,8 @@ struct Watcher<W> {
 /// How a wait ended.
 struct WaitOutcome {
     state: State,
-    /// Whether the content changed. If not, the time is over, the node stops, the token is revoked, or the client has stopped sending.
+    /// Whether the content changed. If not, the time is over, the node stops, the token is revoked, or the
+    /// client has stopped sending.
     changed: bool,
     /// Whether there was no need to wait.
     immediate: bool,

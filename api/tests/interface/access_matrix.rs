@@ -1,5 +1,5 @@
-//! Every way to put a message before a service, or to read one, against an allowed, a forbidden and a revoked caller,
-//! and every operation against managers.
+//! Every way to put a message before a service, or to read one, against an allowed, a forbidden and a revoked
+//! caller, and every operation against managers.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use crate::fakes::NOW_MS;
 use crate::harness::{Call, Harness, SECRET, TestResponse, token};
 
-/// Each makes a new message or subscription. Words in capitals stand for the caller's own; see [`World::call`].
+/// Each makes a new message or subscription. Words in capitals stand for the caller's own; see
+/// [`World::call`].
 const WAYS_IN: &[(&str, &str, &str)] = &[
     ("sendMessage", "POST /messages", r#"{MESSAGE}"#),
     ("sendMessage", "POST /messages", r#"{"topic": "orders", BODY}"#),
@@ -53,7 +54,8 @@ const READS: &[(&str, &str, &str)] = &[
     ("getTransaction", "GET /transactions/TRANSACTION", "secret"),
 ];
 
-/// No rule applies to these: they go on with what was accepted, or are for the target itself, or for operators.
+/// No rule applies to these: they go on with what was accepted, or are for the target itself, or for
+/// operators.
 const OWNERS_AND_OPERATORS: &[(&str, &str, &str)] = &[
     ("replayDeadLetter", "POST /dead-letters/DEAD/replay", ""),
     ("confirmMessage", "POST /messages/HELD/confirm", ""),

@@ -516,7 +516,8 @@ async fn what_a_service_registered_with_counts_until_an_operator_says_otherwise(
         (&shown["own"], &shown["failure_threshold"], &shown["min_calls"]),
         (&json!(true), &json!(7), &json!(9))
     );
-    // Once they are removed, the newest registration with settings applies. If it has none for the breaker, the defaults apply.
+    // Once they are removed, the newest registration with settings applies. If it has none for the breaker,
+    // the defaults apply.
     harness.call(put(json!({}))).await.expect(200);
     assert_eq!(config(&harness).await["failure_threshold"], 8);
     harness.call(register(json!({"name": "stock", "url": "http://stock.test"}))).await.expect(200);

@@ -1,5 +1,5 @@
-//! What generated clients and receivers rely on: examples that are accepted, values that exist, and webhooks that arrive as
-//! documented.
+//! What generated clients and receivers rely on: examples that are accepted, values that exist, and webhooks
+//! that arrive as documented.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

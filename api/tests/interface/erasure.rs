@@ -48,7 +48,8 @@ async fn preview(harness: &Harness, action: &str, filter: Value) -> TestResponse
     harness.call(Call::post("/api/v1/messages/jobs").admin().json(&body)).await
 }
 
-/// A cancelled publication whose fan-out was cut off, and its copies for `printer` (pending) and `stock` (delivered).
+/// A cancelled publication whose fan-out was cut off, and its copies for `printer` (pending) and `stock`
+/// (delivered).
 async fn publication(harness: &Harness) -> [MessageId; 3] {
     let fakes = &harness.fakes;
     for service in ["printer", "stock"] {

@@ -88,8 +88,8 @@ impl TransactionStore for FakeStore {
 
     async fn read_archive(&self, id: Uuid, _: Instant) -> Result<Option<Vec<u8>>, StoreError> {
         let found = self.archive.lock().get(&id).cloned();
-        // What is not there can be looked for while the store fails. A transaction can thus begin with a key, and then find that
-        // its messages are not taken.
+        // What is not there can be looked for while the store fails. A transaction can thus begin with a key,
+        // and then find that its messages are not taken.
         if found.is_some() {
             self.check()?;
         }

@@ -38,7 +38,8 @@ use crate::fake_transactions::FakeNotifier;
 /// 2026-11-23T08:55:00.123Z.
 pub const NOW_MS: i64 = 1_795_424_100_123;
 
-/// A wall clock that tests set, and by how much the cluster's time is ahead of it. Deadlines use the real clock.
+/// A wall clock that tests set, and by how much the cluster's time is ahead of it. Deadlines use the real
+/// clock.
 pub struct FakeClock(pub AtomicI64, pub AtomicI64);
 
 impl Clock for FakeClock {

@@ -1,5 +1,5 @@
-//! The rules that every operation must keep for openapi-generator to make correct clients for Go and Java. `.ci/generated`
-//! runs such clients.
+//! The rules that every operation must keep for openapi-generator to make correct clients for Go and Java.
+//! `.ci/generated` runs such clients.
 
 use std::collections::BTreeSet;
 
@@ -76,8 +76,8 @@ fn an_enum_in_a_response_takes_later_values_and_gets_no_wrapper() {
     assert!(checked > 100, "{checked}");
 }
 
-/// Java tries the members in the order of their names, and ignores missing fields. The manual's command names a problem
-/// `APIProblem`, which comes first, and fails to read a success only if its `status` is no number.
+/// Java tries the members in the order of their names, and ignores missing fields. The manual's command names
+/// a problem `APIProblem`, which comes first, and fails to read a success only if its `status` is no number.
 #[test]
 fn java_can_tell_the_members_of_each_union_apart() {
     let document = document();

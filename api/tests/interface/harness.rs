@@ -196,8 +196,8 @@ impl Harness {
         Self::with(|_| {})
     }
 
-    /// A cluster that writes the newest formats, with the pushed service `stock`, the pull service `printer` and the topic
-    /// `orders`.
+    /// A cluster that writes the newest formats, with the pushed service `stock`, the pull service `printer`
+    /// and the topic `orders`.
     pub async fn with_all_modes(change: impl FnOnce(&mut Options)) -> Self {
         let harness = Self::with(change);
         harness.fakes.control.apply(RequestId(Uuid::nil()), Command::FinishUpgrade(Formats::NEWEST));

@@ -1,4 +1,5 @@
-//! The headers of a service's deliveries may hold its credentials: who sees their values, and who sends them back.
+//! The headers of a service's deliveries may hold its credentials: who sees their values, and who sends them
+//! back.
 
 use axum::body::Body;
 use axum::http::Request;

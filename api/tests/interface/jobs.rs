@@ -1,4 +1,5 @@
-//! Bulk jobs: requests, what they would take, and how they are shown. The work itself is tested where it is done.
+//! Bulk jobs: requests, what they would take, and how they are shown. The work itself is tested where it is
+//! done.
 
 use hub_core::access::Scope;
 use hub_core::control::{Command, JobCommand, Reply};

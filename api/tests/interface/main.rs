@@ -1,4 +1,5 @@
-//! The interface over ports in memory: every call, every way it can fail, and what the document says about it.
+//! The interface over ports in memory: every call, every way it can fail, and what the document says about
+//! it.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,

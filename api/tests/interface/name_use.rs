@@ -110,7 +110,8 @@ fn mismatches(harness: &Harness) -> Vec<Option<KindMismatch>> {
     messages.map(|message| state.kind_mismatch(&message.target, message.topic_as_of().is_some())).collect()
 }
 
-/// Sends a message that the checks of names do not see, as if it were still on its way to the store. Returns its id.
+/// Sends a message that the checks of names do not see, as if it were still on its way to the store. Returns
+/// its id.
 async fn send_unseen(harness: &Harness, query: &str, target: Value) -> String {
     harness.send(query, target).await.expect(202).json()["id"].as_str().unwrap().to_owned()
 }

@@ -1,5 +1,5 @@
-//! What callers learn about a transaction's participants: which did not follow the decision, what each was told, and how much of
-//! that others may see.
+//! What callers learn about a transaction's participants: which did not follow the decision, what each was
+//! told, and how much of that others may see.
 
 use hub_core::access::Scope;
 use hub_core::control::RestoreParams;

@@ -26,7 +26,8 @@ impl Key {
         Self { kid, pair: RsaKeyPair::generate(KeySize::Rsa2048).unwrap() }
     }
 
-    /// The public half (RFC 7518). The DER of a 2048 bit key with the usual exponent always has the same layout.
+    /// The public half (RFC 7518). The DER of a 2048 bit key with the usual exponent always has the same
+    /// layout.
     fn jwk(&self) -> Value {
         let der = self.pair.public_key().as_ref();
         assert_eq!((der.len(), &der[der.len() - 5..]), (270, [2, 3, 1, 0, 1].as_slice()));

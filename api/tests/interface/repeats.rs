@@ -1,4 +1,5 @@
-//! Requests that are repeated after a lost response, when their messages have moved on, or would be refused if they were new.
+//! Requests that are repeated after a lost response, when their messages have moved on, or would be refused
+//! if they were new.
 
 use std::sync::atomic::Ordering;
 
@@ -32,7 +33,8 @@ fn messages() -> [Value; 3] {
     [expires, item("gone"), item("picky")]
 }
 
-/// The first message expires, the second one's target leaves the registry, and the third one's target takes only other types.
+/// The first message expires, the second one's target leaves the registry, and the third one's target takes
+/// only other types.
 async fn meanwhile(harness: &Harness) {
     harness.fakes.clock.0.store(NOW_MS + 20_000, Ordering::SeqCst);
     harness.call(Call::delete("/api/v1/services/gone").admin()).await.expect(204);

@@ -72,7 +72,8 @@ async fn an_instance_that_registers_again_has_sent_a_heartbeat() {
     let back = json!({"name": "stock", "instances": [{"id": "a", "url": "http://a.test"}]});
     register(&harness, back.clone()).await.expect(200);
     assert_eq!(heard(), ["stock/a"]);
-    // Without a leader, the registration still succeeds: a new leader treats all instances as just heard from.
+    // Without a leader, the registration still succeeds: a new leader treats all instances as just heard
+    // from.
     *harness.fakes.heartbeats.leaderless.lock() = true;
     register(&harness, back).await.expect(200);
 }

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-/// The schema with the components that it needs, directly or through others. A validator of all of them would take long to make.
+/// The schema with the components that it needs, directly or through others. A validator of all of them would
+/// take long to make.
 pub(crate) fn with_components(document: &Value, schema: &Value) -> Value {
     let mut found = json!({ "schemas": {} });
     let mut open = vec![schema];

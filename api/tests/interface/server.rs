@@ -198,8 +198,8 @@ async fn a_client_that_has_said_all_gets_its_answer() {
     assert!(text.starts_with("HTTP/1.1 504 ") && text.contains("HUB-1402"), "{text}");
 }
 
-/// Sends a request and closes the sending side. The server runs on the same thread, so it finds both at once. Returns
-/// everything up to the end of the connection.
+/// Sends a request and closes the sending side. The server runs on the same thread, so it finds both at once.
+/// Returns everything up to the end of the connection.
 async fn half_closed(running: &RunningServer, line: &str, rest: &str) -> String {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(64 << 10).unwrap();

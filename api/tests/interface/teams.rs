@@ -1,4 +1,5 @@
-//! Several teams on one hub: names give no rights, nobody uses up what all share, and operators' actions stand and are recorded.
+//! Several teams on one hub: names give no rights, nobody uses up what all share, and operators' actions
+//! stand and are recorded.
 
 use std::sync::atomic::Ordering;
 

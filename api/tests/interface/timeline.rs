@@ -175,8 +175,8 @@ async fn an_old_transaction_is_found_by_the_time_of_its_message() {
     assert_eq!(get(&harness, TIMELINE, &admin()).await["more_transactions"], true);
 }
 
-/// Archives sagas of `shop` with the keys `order-0`, `order-1`, …: most within one millisecond, and some over days. Returns
-/// their ids, newest first.
+/// Archives sagas of `shop` with the keys `order-0`, `order-1`, …: most within one millisecond, and some over
+/// days. Returns their ids, newest first.
 fn archive_sagas(harness: &Harness, model: &Saga) -> Vec<String> {
     let mut ids = Vec::new();
     for number in 0..350_u64 {

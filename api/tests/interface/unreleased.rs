@@ -23,7 +23,8 @@ async fn hold(harness: &Harness) -> String {
     send(harness, HOLD, ("check", json!({"path": "/outbox"}))).await
 }
 
-/// Whether the token reads the content, which must be the same in the message's own response, its cached one, and the list.
+/// Whether the token reads the content, which must be the same in the message's own response, its cached one,
+/// and the list.
 async fn reads(harness: &Harness, token: &str, id: &str) -> bool {
     let mut shown = Vec::new();
     for _ in 0..2 {

@@ -296,7 +296,8 @@ async fn a_browser_comes_back_after_an_election_and_after_a_rush() {
         let stream = Call::get(WATCH).admin().header("accept", "text/event-stream");
         assert_eq!(harness.call(stream).await.expect(200).text(), "retry: 5000\n\n");
         harness.call(Call::get(WATCH).admin()).await.expect(503);
-        // Some clients accept streams with every request. A response 200 would tell them that the message was taken.
+        // Some clients accept streams with every request. A response 200 would tell them that the message was
+        // taken.
         let send =
             Call::post("/api/v1/messages").admin().header("accept", "application/json, text/event-stream");
         let message = json!({"target_service": "stock", "message_type": "a", "content": {}});

@@ -8,7 +8,8 @@ use crate::history::{Event, FaultKind, SECOND, Time, Work};
 
 /// The time that the cluster has to work around a fault.
 const RESUME_TIME: Time = 15 * SECOND;
-/// The time after that in which each kind of work must succeed. Clients have their own pace, and also try the faulty node.
+/// The time after that in which each kind of work must succeed. Clients have their own pace, and also try the
+/// faulty node.
 const PROOF_TIME: Time = 20 * SECOND;
 
 /// Between them, these need the store, the queue and the leader of each group.

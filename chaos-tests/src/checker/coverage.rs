@@ -1,4 +1,5 @@
-//! A run proves nothing about what did not happen in it. So every kind of work, outcome, operation and fault must have taken place.
+//! A run proves nothing about what did not happen in it. So every kind of work, outcome, operation and fault
+//! must have taken place.
 
 use super::index::Index;
 use crate::history::{Event, MaintenanceTask, Withdrawal, Work};

@@ -1,7 +1,7 @@
 //! No consumer gets a message while another holds its lease, or after an ack.
 //!
-//! A lease begins between a consumer's request and the response. So it lasts at least from the response until its length after
-//! the request, whatever was slow in between.
+//! A lease begins between a consumer's request and the response. So it lasts at least from the response until
+//! its length after the request, whatever was slow in between.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,8 @@ pub(super) fn check(index: &Index<'_>) -> Vec<String> {
     }
 
     for Leases { granted, .. } in messages.values_mut() {
-        // Responses can overtake each other, but attempts are numbered in the order in which they were granted.
+        // Responses can overtake each other, but attempts are numbered in the order in which they were
+        // granted.
         granted.sort_by_key(|lease| lease.attempt.number);
         for (earlier, later) in granted.iter().zip(granted.iter().skip(1)) {
             if earlier.attempt == later.attempt {

@@ -1,7 +1,7 @@
 //! Checks a recorded history against the promises of the manual (`docs/guarantees.md`).
 //!
-//! It is a pure function of the history, and shares no code with the hub. Each file checks one kind of promise, and returns a
-//! sentence for each violation.
+//! It is a pure function of the history, and shares no code with the hub. Each file checks one kind of
+//! promise, and returns a sentence for each violation.
 
 mod availability;
 mod coverage;
@@ -30,7 +30,8 @@ use crate::history::{Record, SECOND, Time};
 /// How many violations of each promise a verdict prints.
 const SHOWN: usize = 5;
 
-/// By how much the hub may measure a delay or a lease shorter than the test does: the time of each node is its own.
+/// By how much the hub may measure a delay or a lease shorter than the test does: the time of each node is
+/// its own.
 const CLOCK_TOLERANCE: Time = SECOND / 4;
 
 type Check = fn(&Index<'_>) -> Vec<String>;

@@ -1,4 +1,5 @@
-//! If the hub has accepted A before B is sent with the same ordering key, a target gets B only after it has finished A.
+//! If the hub has accepted A before B is sent with the same ordering key, a target gets B only after it has
+//! finished A.
 
 use std::collections::HashMap;
 

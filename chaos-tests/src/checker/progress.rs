@@ -1,4 +1,5 @@
-//! Once the faults are over, every kind of work succeeds again, and nothing stays open. No answer is outside the manual.
+//! Once the faults are over, every kind of work succeeds again, and nothing stays open. No answer is outside
+//! the manual.
 
 use super::index::Index;
 use crate::history::{Event, Work};

@@ -1,5 +1,6 @@
-//! In a long run, memory, open files and disk level off: the hungriest node uses little more in the last quarter of the run than in
-//! the quarter before. Medians are compared, because a snapshot or a backup takes more for a moment.
+//! In a long run, memory, open files and disk level off: the hungriest node uses little more in the last
+//! quarter of the run than in the quarter before. Medians are compared, because a snapshot or a backup takes
+//! more for a moment.
 
 use std::ops::Range;
 

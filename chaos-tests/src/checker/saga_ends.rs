@@ -1,4 +1,5 @@
-//! The sender of a saga gets one end message, which may arrive more than once, and which tells the true outcome.
+//! The sender of a saga gets one end message, which may arrive more than once, and which tells the true
+//! outcome.
 
 use std::collections::{BTreeSet, HashMap};
 

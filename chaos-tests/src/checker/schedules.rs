@@ -1,4 +1,5 @@
-//! Each run of a schedule has exactly one message, which is not early. Only a run that is over a minute late may be left out.
+//! Each run of a schedule has exactly one message, which is not early. Only a run that is over a minute late
+//! may be left out.
 
 use std::collections::BTreeMap;
 

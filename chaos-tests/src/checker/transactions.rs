@@ -1,4 +1,5 @@
-//! All participants of a transaction commit, or none does, and its client is told which. Its messages are checked like any others.
+//! All participants of a transaction commit, or none does, and its client is told which. Its messages are
+//! checked like any others.
 
 use std::collections::BTreeMap;
 

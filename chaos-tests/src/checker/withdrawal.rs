@@ -1,4 +1,5 @@
-//! Nothing arrives that was refused, cancelled, discarded or rolled back, and nothing arrives before its release or its time.
+//! Nothing arrives that was refused, cancelled, discarded or rolled back, and nothing arrives before its
+//! release or its time.
 
 use super::CLOCK_TOLERANCE;
 use super::index::Index;

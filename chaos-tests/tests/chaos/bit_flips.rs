@@ -1,5 +1,5 @@
-//! The disk flips single bits of the message databases, on one node after another: no node shows a wrong message, and everything
-//! that was accepted arrives.
+//! The disk flips single bits of the message databases, on one node after another: no node shows a wrong
+//! message, and everything that was accepted arrives.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -20,7 +20,8 @@ use serde_json::json;
 const MESSAGES: usize = 40;
 /// How many seconds they wait for their delivery.
 const DELAY_S: u64 = 5;
-/// The length of a large message. Several of these make a database larger than the part that is checked at the start.
+/// The length of a large message. Several of these make a database larger than the part that is checked at
+/// the start.
 const LARGE_MESSAGE_SIZE: usize = 100_000;
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
 /// After this time, the test checks whether a node has ended instead of becoming ready.
@@ -81,7 +82,8 @@ mod extended {
     }
 }
 
-/// Sends messages with different contents, which are due a little later. A node may find damage meanwhile, and stop.
+/// Sends messages with different contents, which are due a little later. A node may find damage meanwhile,
+/// and stop.
 async fn send(
     cluster: &Cluster,
     count: usize,
@@ -141,8 +143,8 @@ fn database(data: &Path) -> anyhow::Result<PathBuf> {
     found.into_iter().max().map(|(_, path)| path).context("no database")
 }
 
-/// Waits until the cluster is complete. A node ends when it finds damaged data, at its start or later: then it is started again
-/// as its log says. Returns how many were.
+/// Waits until the cluster is complete. A node ends when it finds damaged data, at its start or later: then
+/// it is started again as its log says. Returns how many were.
 async fn wait_for_recovery(cluster: &mut Cluster) -> anyhow::Result<usize> {
     let mut replaced = 0;
     for _ in 0..MAX_EXIT_CHECKS {
@@ -184,7 +186,8 @@ async fn wait_until_complete(cluster: &mut Cluster) -> anyhow::Result<()> {
     }
 }
 
-/// Reads messages through one node, and compares them. Returns `false` if the node has found damage meanwhile, and has ended.
+/// Reads messages through one node, and compares them. Returns `false` if the node has found damage
+/// meanwhile, and has ended.
 async fn shows_nothing_wrong<'a>(
     cluster: &mut Cluster,
     node: usize,

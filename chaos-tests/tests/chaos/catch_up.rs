@@ -1,4 +1,5 @@
-//! A follower that was down catches up under load: by the log, or by a snapshot, whatever happens to its transfer.
+//! A follower that was down catches up under load: by the log, or by a snapshot, whatever happens to its
+//! transfer.
 
 use std::time::Duration;
 
@@ -99,7 +100,8 @@ mod extended {
         scenario::run_concurrently("catch-up-full", async |dir| {
             let megabytes = sizes::current().full_volume;
             let reserve = format!("messages.min_free_disk={}MiB", megabytes / 8);
-            // The backlog alone exceeds the default limit, which would delete after a minute what the ledger reads back.
+            // The backlog alone exceeds the default limit, which would delete after a minute what the ledger
+            // reads back.
             let settings = [reserve.as_str(), "messages.retention_bytes=0"];
             let (_volumes, cluster) = volume::start_cluster(dir, 3, megabytes, &settings).await?;
             let mut absence = Absence::begin(cluster).await?;
@@ -168,7 +170,8 @@ mod extended {
     mod exclusive {
         use super::*;
 
-        /// The leader gives up after 20 seconds. Beside other tests, the writes during the freeze can take longer.
+        /// The leader gives up after 20 seconds. Beside other tests, the writes during the freeze can take
+        /// longer.
         #[test]
         fn a_follower_that_freezes_for_ten_seconds_in_its_install_needs_one_snapshot() -> anyhow::Result<()> {
             scenario::run_concurrently("catch-up-frozen", async |dir| {

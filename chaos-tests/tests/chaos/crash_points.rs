@@ -18,7 +18,8 @@ use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{scenario, sizes, wait};
 use serde_json::json;
 
-/// After this many cuts, the ledger is checked and a new node takes over. Each cut copies all files, which keep growing.
+/// After this many cuts, the ledger is checked and a new node takes over. Each cut copies all files, which
+/// keep growing.
 const CUTS_PER_NODE: usize = 20;
 const SENDERS: usize = 48;
 

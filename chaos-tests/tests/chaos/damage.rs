@@ -12,7 +12,8 @@ use hub_chaos_tests::ledger::Ledger;
 use hub_chaos_tests::support::{delivered, nothing_is_lost, receiver, send_some};
 use hub_chaos_tests::{scenario, wait};
 
-/// Damages the log of `messages` on a stopped node. The node must refuse to start, and work again once it has rejoined.
+/// Damages the log of `messages` on a stopped node. The node must refuse to start, and work again once it has
+/// rejoined.
 fn assert_refuses_then_rejoins(name: &str, damage: fn(&Path) -> anyhow::Result<()>) -> anyhow::Result<()> {
     scenario::run_concurrently(name, async |folder| {
         let mut cluster = Cluster::start(folder, 3, &[]).await?;

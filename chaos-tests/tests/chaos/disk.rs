@@ -16,7 +16,8 @@ use hub_chaos_tests::{scenario, sizes, wait};
 
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Gives the disk of a single node a fault that the node must not survive: it stops, says why, and acknowledges nothing more.
+/// Gives the disk of a single node a fault that the node must not survive: it stops, says why, and
+/// acknowledges nothing more.
 fn stops_and_acknowledges_nothing(name: &str, fault: Fault, codes: &[&str]) -> anyhow::Result<()> {
     scenario::run_concurrently(name, async |folder| {
         let mut cluster = Cluster::start(folder, 1, &[]).await?;
@@ -58,8 +59,8 @@ fn a_full_disk_stops_the_node_before_it_acknowledges() -> anyhow::Result<()> {
 mod extended {
     use super::*;
 
-    /// Under load, commits go to the log, and only the write-back in the background writes to the database file. So the node stops
-    /// between two commits, and everything that it has acknowledged is in the log.
+    /// Under load, commits go to the log, and only the write-back in the background writes to the database
+    /// file. So the node stops between two commits, and everything that it has acknowledged is in the log.
     #[test]
     fn a_database_file_that_cannot_be_written_stops_the_node_and_loses_nothing() -> anyhow::Result<()> {
         scenario::run_concurrently("disk-eio-database", async |folder| {

@@ -43,7 +43,8 @@ fn a_job_sends_each_letter_once_although_its_leader_dies() -> anyhow::Result<()>
         let (letters, rate, kills) = sizes::current().job;
         let mut cluster = Cluster::start(folder, 3, &[]).await?;
         let receiver = receiver(&cluster, Duration::ZERO).await?;
-        // Every replayed message becomes a dead letter again at once, so a second replay would show as a third arrival.
+        // Every replayed message becomes a dead letter again at once, so a second replay would show as a
+        // third arrival.
         receiver.set_behavior(Behavior::Rejects(422, None));
         let messages = cluster.messages_leader().await?;
         // The node that dies must not deliver: what it had under way would arrive again.

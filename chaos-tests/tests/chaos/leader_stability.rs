@@ -1,5 +1,5 @@
-//! A healthy leader keeps leading: pauses, delays, lost packets and broken connections do not depose it if they are shorter than
-//! an election timeout.
+//! A healthy leader keeps leading: pauses, delays, lost packets and broken connections do not depose it if
+//! they are shorter than an election timeout.
 
 use std::fs::File;
 use std::io::Write;

@@ -26,7 +26,8 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 enum Fault {
     /// SIGKILL, and it is started again.
     Killed,
-    /// SIGSTOP, later SIGCONT: in turns, as soon as another node leads, or only after that node has repeated what was under way.
+    /// SIGSTOP, later SIGCONT: in turns, as soon as another node leads, or only after that node has repeated
+    /// what was under way.
     Frozen,
 }
 
@@ -72,8 +73,8 @@ async fn promises_are_kept(dir: &TestDir, fault: Fault) -> anyhow::Result<()> {
     check(&cluster, &ledger, &receiver).await
 }
 
-/// Freezes a leader while enough requests wait and enough deliveries are under way, and checks that they still are once it is
-/// frozen. Returns these deliveries.
+/// Freezes a leader while enough requests wait and enough deliveries are under way, and checks that they
+/// still are once it is frozen. Returns these deliveries.
 async fn freeze_while_busy(
     node: &Node,
     ledger: &Ledger,
@@ -105,7 +106,8 @@ async fn wait_for_new_leader(cluster: &Cluster, frozen: usize) -> anyhow::Result
     .await
 }
 
-/// Waits until deliveries of a dead or frozen leader are repeated, which happens when their claims have expired.
+/// Waits until deliveries of a dead or frozen leader are repeated, which happens when their claims have
+/// expired.
 async fn wait_for_redelivery(receiver: &Receiver, in_flight: &[InFlightDelivery]) -> anyhow::Result<()> {
     wait::until("what was under way is repeated", Duration::from_secs(90), async || {
         Ok((receiver.redelivered(in_flight) > 0).then_some(()))

@@ -56,7 +56,8 @@ mod extended {
             })
             .await?;
 
-            // Two of three nodes lack space, so the third refuses messages, too. What was accepted is delivered.
+            // Two of three nodes lack space, so the third refuses messages, too. What was accepted is
+            // delivered.
             fault(&cluster, (first + 1) % 3, Fault::LowDisk)?;
             refuses(&cluster, (first + 2) % 3, &ledger).await?;
             delivered(&ledger, &receiver).await?;

@@ -1,5 +1,5 @@
-//! Nodes come back empty, at other addresses, or with an older copy of their folder, while messages are sent all the time:
-//! nothing is lost, and writes continue.
+//! Nodes come back empty, at other addresses, or with an older copy of their folder, while messages are sent
+//! all the time: nothing is lost, and writes continue.
 
 use std::fs;
 use std::path::Path;
@@ -25,8 +25,8 @@ const MAX_LOG_LINES: usize = 300;
 /// How often the number of accepted messages is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs `events` under load, and checks every promise afterwards. Meanwhile, no pause between accepted messages may be longer
-/// than `longest_pause`.
+/// Runs `events` under load, and checks every promise afterwards. Meanwhile, no pause between accepted
+/// messages may be longer than `longest_pause`.
 fn nothing_is_lost<F>(name: &str, longest_pause: Duration, events: F) -> anyhow::Result<()>
 where
     F: AsyncFnOnce(&mut Cluster) -> anyhow::Result<()>,
@@ -78,7 +78,8 @@ fn copy_dir(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Empties a node's folder, starts the node as before, and waits until it has taken the place of its former self.
+/// Empties a node's folder, starts the node as before, and waits until it has taken the place of its former
+/// self.
 async fn start_empty(cluster: &mut Cluster, index: usize, gracefully: bool) -> anyhow::Result<()> {
     let before = cluster.view(index).await?.node_id;
     let node = cluster.nodes.get_mut(index).context("a node")?;
@@ -148,8 +149,8 @@ fn an_older_copy_of_a_folder_catches_up_before_it_votes() -> anyhow::Result<()> 
 mod extended {
     use super::*;
 
-    /// Every node in turn, including the founder, loses its folder and is started as before. It is safe to continue with the next
-    /// node as soon as the cluster is ready.
+    /// Every node in turn, including the founder, loses its folder and is started as before. It is safe to
+    /// continue with the next node as soon as the cluster is ready.
     #[test]
     fn nodes_that_start_empty_take_the_place_of_their_former_selves() -> anyhow::Result<()> {
         nothing_is_lost("emptied", MAX_WRITE_STALL, async |cluster| {
@@ -158,7 +159,8 @@ mod extended {
                     start_empty(cluster, index, round % 2 == 0).await?;
                 }
             }
-            // All of this is routine: no node may log an error, and each reports only once that an address belongs to another node.
+            // All of this is routine: no node may log an error, and each reports only once that an address
+            // belongs to another node.
             for node in &cluster.nodes {
                 let log = node.log()?;
                 let errors: Vec<&str> = log.lines().filter(|line| line.contains("ERROR")).collect();
@@ -188,8 +190,8 @@ mod extended {
         })
     }
 
-    /// All nodes were down, and the first one starts with an empty folder before the others can miss it, so it founds its own
-    /// cluster. Once they are back, it accepts nothing more, whatever id it had among them.
+    /// All nodes were down, and the first one starts with an empty folder before the others can miss it, so
+    /// it founds its own cluster. Once they are back, it accepts nothing more, whatever id it had among them.
     #[test]
     fn a_founder_that_others_expect_steps_back() -> anyhow::Result<()> {
         scenario::run_concurrently("founder", async |folder| {

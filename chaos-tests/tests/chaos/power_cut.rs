@@ -32,8 +32,8 @@ struct Cut {
     losses: Vec<Loss>,
 }
 
-/// Cuts the power of a cluster under load, and starts it again. With `fault`, its disks have this fault from the start of the
-/// load.
+/// Cuts the power of a cluster under load, and starts it again. With `fault`, its disks have this fault from
+/// the start of the load.
 async fn cut_under_load(dir: &TestDir, unsynced: Unsynced, fault: Option<Fault>) -> anyhow::Result<Cut> {
     let mut cluster = Cluster::start(dir, 3, &[]).await?;
     let receiver = receiver(&cluster, Duration::from_millis(20)).await?;
@@ -81,8 +81,8 @@ fn every_accepted_message_survives() -> anyhow::Result<()> {
     scenario::run_concurrently("power-cut", async |dir| loses_nothing(dir, Unsynced::Lost).await)
 }
 
-/// Cuts the power while messages are accepted one after another, and starts the cluster again. Returns how many nodes had their
-/// newest entries only in `recent`.
+/// Cuts the power while messages are accepted one after another, and starts the cluster again. Returns how
+/// many nodes had their newest entries only in `recent`.
 async fn cut_at_low_load(
     cluster: &mut Cluster,
     ledger: &Ledger,

@@ -1,4 +1,5 @@
-//! Tests of the shim itself: synced data survives a loss of power, other data does not, and faults take effect.
+//! Tests of the shim itself: synced data survives a loss of power, other data does not, and faults take
+//! effect.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -12,7 +12,8 @@ use hub_chaos_tests::{scenario, sizes, volume};
 const MESSAGE_SIZE: usize = 900_000;
 /// Messages that are sent in parallel.
 const SENDERS: usize = 4;
-/// How long each sender pauses before a message. At this rate, the volume has room for what arrives in half a minute.
+/// How long each sender pauses before a message. At this rate, the volume has room for what arrives in half a
+/// minute.
 const PACE: Duration = Duration::from_millis(500);
 
 mod extended {

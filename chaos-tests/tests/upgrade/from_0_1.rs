@@ -1,4 +1,5 @@
-//! A cluster of three that came from version 0.1, runs the released version, and has never finished an upgrade.
+//! A cluster of three that came from version 0.1, runs the released version, and has never finished an
+//! upgrade.
 
 use std::sync::Arc;
 use std::time::Duration;

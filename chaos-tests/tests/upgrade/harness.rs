@@ -89,8 +89,8 @@ pub(crate) async fn has_old_dead_letter(cluster: &Cluster) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Waits until each node has compared its replica of each group again, and checks that none differs. The hashes
-/// are rolling ones, so this covers all entries so far.
+/// Waits until each node has compared its replica of each group again, and checks that none differs. The
+/// hashes are rolling ones, so this covers all entries so far.
 pub(crate) async fn replicas_agree(cluster: &Cluster) -> anyhow::Result<()> {
     let before = comparisons(cluster).await?;
     let after = wait::until("all replicas are compared again", READY_TIMEOUT, async || {

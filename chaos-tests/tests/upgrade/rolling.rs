@@ -151,7 +151,8 @@ async fn use_released_features(cluster: &Cluster, node: usize, step: usize) -> a
     Ok(())
 }
 
-/// Checks that the old version refuses to start once the upgrade is finished: it can read neither the data nor the log.
+/// Checks that the old version refuses to start once the upgrade is finished: it can read neither the data
+/// nor the log.
 async fn refuses(cluster: &mut Cluster, old: &Path) -> anyhow::Result<()> {
     let node = cluster.nodes.first_mut().context("a node")?;
     node.stop().await?;

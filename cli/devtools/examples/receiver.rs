@@ -82,7 +82,8 @@ async fn respond(
         (Method::POST, "/invoke/Sink/take") => {
             body.frame().await.transpose()?;
             handle(handler_time).await;
-            // Restate ends its request only after the response. Dropping the body before that would reset the stream.
+            // Restate ends its request only after the response. Dropping the body before that would reset the
+            // stream.
             TokioExecutor::new().execute(body.collect());
             (RESTATE_RESULT_TYPE, RESTATE_RESULT.into())
         }

@@ -1,4 +1,5 @@
-//! A private certificate authority in a folder, and the certificates that it issues to the nodes of a cluster.
+//! A private certificate authority in a folder, and the certificates that it issues to the nodes of a
+//! cluster.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
@@ -110,8 +111,8 @@ impl Authority {
         CertificateFiles::at(&self.folder, "authority")
     }
 
-    /// Issues a certificate to the node with these names and addresses. The files are named after the first one, and replace
-    /// earlier files of that name.
+    /// Issues a certificate to the node with these names and addresses. The files are named after the first
+    /// one, and replace earlier files of that name.
     ///
     /// # Errors
     /// A name is not valid, or the files cannot be written.

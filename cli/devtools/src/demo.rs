@@ -28,7 +28,8 @@ const PARKED_REASON: &str = "dev runs without its demo";
 pub(crate) const SENDER: &str = "demo-sender";
 /// A message that no node accepts within this time has failed.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait before sending a message again if the answer does not say. The wait doubles each time, up to `MAX_BACKOFF`.
+/// How long to wait before sending a message again if the answer does not say. The wait doubles each time, up
+/// to `MAX_BACKOFF`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum number of messages being sent at a time.
@@ -60,8 +61,9 @@ struct Counters {
 struct Traffic {
     ledger: Arc<SharedLedger>,
     counters: Arc<Counters>,
-    /// Held by a message that is over a rate limit, until a node accepts it. Meanwhile, others that are over the limit wait, and
-    /// no new ones are sent. Otherwise hundreds of messages would ask again as soon as the limit lets a single one through.
+    /// Held by a message that is over a rate limit, until a node accepts it. Meanwhile, others that are over
+    /// the limit wait, and no new ones are sent. Otherwise hundreds of messages would ask again as soon as
+    /// the limit lets a single one through.
     throttle: Mutex<()>,
 }
 
@@ -116,8 +118,8 @@ impl Demo {
         Ok(Self { ledger, counters, _receiver: receiver, _sender: sender })
     }
 
-    /// Removes the service that an earlier demo registered: nothing listens at its address any more. If messages wait for it, or
-    /// it cannot be removed, it is paused until the next demo.
+    /// Removes the service that an earlier demo registered: nothing listens at its address any more. If
+    /// messages wait for it, or it cannot be removed, it is paused until the next demo.
     ///
     /// # Errors
     /// When the cluster does not answer, or refuses the pause.
@@ -305,8 +307,8 @@ mod tests {
         Ok(response)
     }
 
-    /// Sends messages for two seconds to a hub that refuses them all. Returns how many requests it got, how many messages were
-    /// sent, and how many repeats were counted.
+    /// Sends messages for two seconds to a hub that refuses them all. Returns how many requests it got, how
+    /// many messages were sent, and how many repeats were counted.
     async fn limited(wait_ms: u64) -> (u64, u64, u64) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();

@@ -1,4 +1,5 @@
-//! The demo's topic, with two subscribers that pull: one gets every publication, the other only those of one type.
+//! The demo's topic, with two subscribers that pull: one gets every publication, the other only those of one
+//! type.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Tools around a cluster: the benchmark, a whole cluster on one machine with live traffic, and the check of transaction
-//! participants. Nothing here is part of a node; nodes are started as processes.
+//! Tools around a cluster: the benchmark, a whole cluster on one machine with live traffic, and the check of
+//! transaction participants. Nothing here is part of a node; nodes are started as processes.
 
 pub mod bench;
 pub mod certificates;

@@ -17,8 +17,8 @@ pub fn pluralize(count: usize, one: &str) -> String {
     format!("{count} {one}{}", if count == 1 { "" } else { "s" })
 }
 
-/// The text without what could control the terminal: control characters, except for line ends, and characters that change the
-/// direction of text. Messages, their targets and proxies can bring these into the output.
+/// The text without what could control the terminal: control characters, except for line ends, and characters
+/// that change the direction of text. Messages, their targets and proxies can bring these into the output.
 #[must_use]
 pub fn printable(text: &str) -> String {
     let shown = |char: char| match char {

@@ -61,13 +61,15 @@ struct RuleName {
 struct SetArgs {
     #[command(flatten)]
     name: RuleName,
-    /// A sender, and the types that it may send, such as 'shop=order.*,refund'; repeat it. Without any, all may send.
+    /// A sender, and the types that it may send, such as 'shop=order.*,refund'; repeat it. Without any, all
+    /// may send.
     #[arg(long = "sender", value_name = "SERVICE[=TYPES]")]
     senders: Vec<String>,
     /// Nobody may send.
     #[arg(long, conflicts_with = "senders")]
     no_senders: bool,
-    /// A service that may subscribe to the topic; separate several by commas, or repeat it. Without any, all may.
+    /// A service that may subscribe to the topic; separate several by commas, or repeat it. Without any, all
+    /// may.
     #[arg(long = "subscriber", value_name = "SERVICE")]
     subscribers: Vec<String>,
     /// Nobody may subscribe.

@@ -1,4 +1,5 @@
-//! `access suggest`: writes rules that allow what the hub has seen: messages, sagas, schedules, transactions and subscriptions.
+//! `access suggest`: writes rules that allow what the hub has seen: messages, sagas, schedules, transactions
+//! and subscriptions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -122,7 +123,8 @@ pub(super) async fn run(client: &Client, output: Output, args: &Args) -> Result<
     output::print(serde_saphyr::to_string(&manifest).map_err(Failure::failed)?.as_bytes())
 }
 
-/// An enforced rule stays as it is. One in report mode keeps its entries, which may stand for rare work, and gains the new ones.
+/// An enforced rule stays as it is. One in report mode keeps its entries, which may stand for rare work, and
+/// gains the new ones.
 fn merge(mut rule: AccessRule, suggested: AccessRule) -> AccessRule {
     rule.label = None;
     if rule.mode == AccessMode::Enforce {
@@ -223,7 +225,8 @@ async fn add_saga(client: &Client, sender: &str, id: SagaId, seen: &mut SeenType
     Ok(())
 }
 
-/// The hub lists transactions only until a minute after their end. A rule in report mode has counted the others.
+/// The hub lists transactions only until a minute after their end. A rule in report mode has counted the
+/// others.
 async fn add_transactions(client: &Client, limit: usize, seen: &mut SeenTypes) -> Result<(), Error> {
     let (transactions, _) =
         read_at_least::<TransactionParties>(client, "/api/v1/transactions?limit=500", limit).await?;

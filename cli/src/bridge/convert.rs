@@ -16,9 +16,11 @@ use super::routes::{InboundRoute, OutboundRoute};
 use crate::batch_policy::MAX_BATCH_BYTES;
 
 const TENANT: &str = "hub-tenant";
-/// The topics and services that a message has passed, separated by commas. In the hub, it is an entry of the metadata.
+/// The topics and services that a message has passed, separated by commas. In the hub, it is an entry of the
+/// metadata.
 const VIA: &str = "hub-via";
-/// Headers that are no metadata. Those of the broker can change between deliveries, and a repeat must have the same bytes.
+/// Headers that are no metadata. Those of the broker can change between deliveries, and a repeat must have
+/// the same bytes.
 const RESERVED_PREFIXES: [&str; 5] = ["hub-", "x-first-death-", "x-last-death-", "traceparent", "tracestate"];
 
 /// One message of a batch.

@@ -1,10 +1,10 @@
-//! A route from a queue to the hub. A message is acked only once the hub or the error queue has it, so a crash at any point repeats
-//! messages with their idempotency keys, and loses none.
+//! A route from a queue to the hub. A message is acked only once the hub or the error queue has it, so a
+//! crash at any point repeats messages with their idempotency keys, and loses none.
 //!
-//! A quorum queue drops a message that was requeued too often. So the route consumes only once the hub responds, and holds its
-//! messages for as long as the hub or the error queue does not take them. It forwards them even if the channel closes meanwhile,
-//! because the queue may have dropped them then. Before the route stops or raises its prefetch, it cancels its consumer and
-//! forwards what has arrived.
+//! A quorum queue drops a message that was requeued too often. So the route consumes only once the hub
+//! responds, and holds its messages for as long as the hub or the error queue does not take them. It forwards
+//! them even if the channel closes meanwhile, because the queue may have dropped them then. Before the route
+//! stops or raises its prefetch, it cancels its consumer and forwards what has arrived.
 
 use std::time::Duration;
 
@@ -60,8 +60,8 @@ impl Inbound<'_> {
             let consumer = session.consume(&self.route.queue, prefetch).await?;
             let started = source::instant();
 
-            // A stop cancels at once, rather than after the current batch. Its ack would start new deliveries, and the queue
-            // requeues those that are in flight at the cancel.
+            // A stop cancels at once, rather than after the current batch. Its ack would start new
+            // deliveries, and the queue requeues those that are in flight at the cancel.
             let cancel = consumer.cancel();
             let result = tokio::select! {
                 result = self.consume(session, consumer, prefetch) => result,
@@ -72,8 +72,8 @@ impl Inbound<'_> {
                 return Err(RouteError::Unreadable);
             }
 
-            // One message may break the connection again, or the broker's consumer timeout may close the channel again. The others
-            // must not be requeued each time.
+            // One message may break the connection again, or the broker's consumer timeout may close the
+            // channel again. The others must not be requeued each time.
             let may_recur = source::instant() < started + MIN_STABLE_TIME || session.is_open();
             prefetch = if result.is_err() && may_recur { 1 } else { PREFETCH };
             result
@@ -117,7 +117,8 @@ impl Inbound<'_> {
         let InboundRoute { queue, lock_queue, .. } = &self.route;
         let broker = &self.supervisor.bridge.broker;
 
-        // An internal error may also hide a missing permission, so it counts as a lock only while the queue has a consumer.
+        // An internal error may also hide a missing permission, so it counts as a lock only while the queue
+        // has a consumer.
         if broker.needs_lock_check(lock_queue)?
             && session.consumer_count(queue).await? > 0
             && broker.is_locked(lock_queue).await?
@@ -243,8 +244,8 @@ impl Inbound<'_> {
         Ok(pending)
     }
 
-    /// Returns once all are acked. Each request has the first of them, and the hub takes a batch with an ordering key whole or not at
-    /// all. So no message overtakes one of its key.
+    /// Returns once all are acked. Each request has the first of them, and the hub takes a batch with an
+    /// ordering key whole or not at all. So no message overtakes one of its key.
     async fn forward(
         &self,
         session: &Session,
@@ -411,7 +412,8 @@ fn request_size(pending: &[Pending], max_size: usize) -> usize {
     fitting.count().max(1)
 }
 
-/// Whether the hub refuses this message for good. What is wrong with the whole route must not empty the queue into the error queue.
+/// Whether the hub refuses this message for good. What is wrong with the whole route must not empty the queue
+/// into the error queue.
 fn is_final(problem: &Problem) -> bool {
     const ROUTE_FIELDS: [&str; 4] = ["/sender_service", "/target_service", "/topic", "/contexts"];
 

@@ -1,4 +1,5 @@
-//! `bridge`: carries messages between RabbitMQ and the hub, until it is stopped. Each route has a connection of its own.
+//! `bridge`: carries messages between RabbitMQ and the hub, until it is stopped. Each route has a connection
+//! of its own.
 
 mod convert;
 mod inbound;

@@ -1,5 +1,6 @@
-//! A route from a pull service to an exchange. A message is acked only once the broker has confirmed it, so a crash at any point
-//! repeats messages with their ids, and loses none. The hub hands out one message of an ordering key at a time.
+//! A route from a pull service to an exchange. A message is acked only once the broker has confirmed it, so a
+//! crash at any point repeats messages with their ids, and loses none. The hub hands out one message of an
+//! ordering key at a time.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -31,8 +32,8 @@ const RECEIVE: ReceiveInput =
 pub(super) struct Outbound<'a> {
     route: OutboundRoute,
     supervisor: Supervisor<'a>,
-    /// Whether the broker has closed a channel, and has confirmed nothing since. Each try uses a retry, so the route then takes one
-    /// message at a time.
+    /// Whether the broker has closed a channel, and has confirmed nothing since. Each try uses a retry, so
+    /// the route then takes one message at a time.
     is_probing: Cell<bool>,
     /// Whether a worker has waited long for its confirms.
     is_late: Cell<bool>,

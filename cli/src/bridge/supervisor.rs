@@ -109,7 +109,8 @@ impl Supervisor<'_> {
         Ok(())
     }
 
-    /// Records a failure, and waits. Fails if the route must end instead: the bridge stops, or its token is refused for good.
+    /// Records a failure, and waits. Fails if the route must end instead: the bridge stops, or its token is
+    /// refused for good.
     pub(super) async fn back_off(&self, error: RouteError) -> Result<(), RouteError> {
         let must_exit = self.bridge.on_refused_token.get() != OnRefusedToken::Retry;
         let backoff = match &error {

@@ -27,7 +27,8 @@ pub(crate) struct FilterArgs {
     /// Only those of this tenant.
     #[arg(long, value_name = "TENANT", allow_hyphen_values = true)]
     tenant: Option<String>,
-    /// Only those whose last error, its class, or the target's reason for a dead letter contains this text, such as timeout.
+    /// Only those whose last error, its class, or the target's reason for a dead letter contains this text,
+    /// such as timeout.
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
     /// Only those whose target last answered with this HTTP status.

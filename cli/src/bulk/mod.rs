@@ -179,7 +179,8 @@ pub(crate) async fn run(
     follow::follow(client, output, kind, job).await
 }
 
-/// Says how many of the dead letters to replay were refused by their target, which would refuse the same content again.
+/// Says how many of the dead letters to replay were refused by their target, which would refuse the same
+/// content again.
 async fn warn_if_rejected(client: &Client, kind: JobKind, request: &JobRequest<'_>) {
     let rejected = DeadReason::Rejected.as_str();
     let mut input = request.dry_run();

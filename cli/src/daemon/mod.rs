@@ -1,4 +1,5 @@
-//! What `relay` and `bridge` share. Both are clients of the hub and of another server, and run until they are stopped.
+//! What `relay` and `bridge` share. Both are clients of the hub and of another server, and run until they are
+//! stopped.
 
 mod health;
 mod probes;

@@ -64,7 +64,8 @@ impl Reporter {
         self.shared_with.get()
     }
 
-    /// Whether the hub has refused the token since the last call. An idle relay makes no other request that would show it.
+    /// Whether the hub has refused the token since the last call. An idle relay makes no other request that
+    /// would show it.
     pub(crate) fn take_token_refusal(&self) -> bool {
         self.is_token_refused.swap(false, Ordering::Relaxed)
     }

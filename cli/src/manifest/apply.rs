@@ -235,7 +235,8 @@ fn warn_of_refused_runs(
     }
 }
 
-/// Only the hub knows whether the work under the name of a new topic is meant for a service, and creating one has no dry run.
+/// Only the hub knows whether the work under the name of a new topic is meant for a service, and creating one
+/// has no dry run.
 async fn warn_of_names_in_use(client: &Client, changes: &[PlannedChange]) {
     let is_new_topic =
         |change: &&PlannedChange| change.kind == ResourceKind::Topic && change.action == ChangeAction::Create;
@@ -250,7 +251,8 @@ async fn warn_of_names_in_use(client: &Client, changes: &[PlannedChange]) {
     }
 }
 
-/// Publications that wait for a topic's return go out with its first subscription. A pause keeps them for the others, too.
+/// Publications that wait for a topic's return go out with its first subscription. A pause keeps them for the
+/// others, too.
 async fn pause_while_subscribing(
     client: &Client,
     manifest: &Manifest,

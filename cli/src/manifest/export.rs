@@ -46,7 +46,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     output::print(serde_saphyr::to_string(&manifest).map_err(Failure::failed)?.as_bytes())
 }
 
-/// Leaves out what a manifest would change. A file with a label must be whole, because `--prune` would remove what it lacks.
+/// Leaves out what a manifest would change. A file with a label must be whole, because `--prune` would remove
+/// what it lacks.
 pub(super) fn leave_out_inexact(manifest: &mut Manifest, registry: &Registry) -> Result<(), Failure> {
     let mut left_out = Vec::new();
     for (name, _) in registry.services.iter().filter(|(_, service)| service.is_inexact) {

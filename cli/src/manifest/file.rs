@@ -1,4 +1,5 @@
-//! The format of a manifest. The hub checks the settings of its services and schedules, so they have no types here.
+//! The format of a manifest. The hub checks the settings of its services and schedules, so they have no types
+//! here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +15,8 @@ use serde_json::Value;
 use super::{Fields, secrets};
 use crate::yaml::{self, Parsed};
 
-/// The most bytes of a manifest. An export with all the schedules that a cluster takes has about a tenth of that.
+/// The most bytes of a manifest. An export with all the schedules that a cluster takes has about a tenth of
+/// that.
 pub(super) const MAX_BYTES: usize = 1 << 30;
 
 #[derive(Debug, Default, PartialEq, Serialize)]

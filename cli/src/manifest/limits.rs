@@ -1,4 +1,5 @@
-//! The limits of a cluster. The hub previews each entry of a manifest alone, so it cannot see that they exceed one together. Pure.
+//! The limits of a cluster. The hub previews each entry of a manifest alone, so it cannot see that they
+//! exceed one together. Pure.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,8 @@ use super::registry::{RegisteredSchedule, Registry};
 
 const CURE: &str = "remove some first: --prune removes only after all else is applied";
 
-/// Refuses a manifest that does not fit beside what is registered. `schedules` are its own, in the order in which they are set.
+/// Refuses a manifest that does not fit beside what is registered. `schedules` are its own, in the order in
+/// which they are set.
 pub(super) fn check<'a>(
     manifest: &Manifest,
     schedules: impl Iterator<Item = &'a RegisteredSchedule>,

@@ -1,4 +1,5 @@
-//! Manifests: services, topics, subscriptions, schedules and access rules in a YAML file. `apply` reads one, and `export` writes one.
+//! Manifests: services, topics, subscriptions, schedules and access rules in a YAML file. `apply` reads one,
+//! and `export` writes one.
 
 pub(super) mod apply;
 pub(super) mod export;

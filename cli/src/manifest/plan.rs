@@ -74,7 +74,8 @@ pub(super) fn upserts(
 ) -> Result<Vec<PlannedChange>, String> {
     limits::check(manifest, schedules.iter().map(|desired| &desired.schedule), registry)?;
 
-    // Rules go first: no new target is ever without its rule, and they decide about subscriptions and schedules.
+    // Rules go first: no new target is ever without its rule, and they decide about subscriptions and
+    // schedules.
     let mut changes = upsert_rules(manifest, registry)?;
     let rules = registry.access.iter().chain(&manifest.access);
     let rules = AccessRules(rules.map(|(name, rule)| (name.clone(), Arc::new(rule.clone()))).collect());

@@ -200,8 +200,8 @@ impl RegisteredService {
     }
 }
 
-/// Reads services or schedules. Content or metadata that no manifest can express, such as `1e400`, stays JSON text, and its entry
-/// gets `is_inexact`.
+/// Reads services or schedules. Content or metadata that no manifest can express, such as `1e400`, stays JSON
+/// text, and its entry gets `is_inexact`.
 async fn read_entries<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
     let parse = |item: Box<RawValue>| {
         let mut entry = output::parse(item.get().as_bytes())?;

@@ -40,7 +40,8 @@ pub(super) fn resolve(settings: &mut Fields, folder: &Path) -> Result<(), String
     Ok(())
 }
 
-/// Whether these keys of a manifest lead to a secret. There, `!env NAME` is read as `{env: NAME}`, and `!file` likewise.
+/// Whether these keys of a manifest lead to a secret. There, `!env NAME` is read as `{env: NAME}`, and
+/// `!file` likewise.
 pub(super) fn is_secret(keys: &[&str]) -> bool {
     match keys {
         ["services", _, "signing_secret"] => true,

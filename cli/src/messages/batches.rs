@@ -1,4 +1,5 @@
-//! Sends the messages of a file in batches, waits when the hub asks for it, and reports the result of each message.
+//! Sends the messages of a file in batches, waits when the hub asks for it, and reports the result of each
+//! message.
 
 use std::collections::{HashMap, VecDeque};
 use std::path::Path;
@@ -109,7 +110,8 @@ pub(super) async fn run(
     let mut terminate = signal(SignalKind::terminate()).map_err(Failure::failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::failed)?;
     let mut sender = BatchSender {
-        // What was refused is sent again from the queue, and the bar says why. Each message has a key of its own.
+        // What was refused is sent again from the queue, and the bar says why. Each message has a key of its
+        // own.
         client: client.one_round(),
         output,
         path,
@@ -336,7 +338,8 @@ impl BatchSender {
         }
     }
 
-    /// Records the result for each message of a request. Messages that were refused only for the moment go back to the queue.
+    /// Records the result for each message of a request. Messages that were refused only for the moment go
+    /// back to the queue.
     fn handle_results(
         &mut self,
         batch: Vec<Item>,

@@ -1,4 +1,5 @@
-//! Reads and prepares the messages of a file on a thread of its own, because a read from a pipe can block for ever.
+//! Reads and prepares the messages of a file on a thread of its own, because a read from a pipe can block for
+//! ever.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -16,7 +17,8 @@ const READ_AHEAD: usize = 32;
 /// A line, with its message or why it has none.
 pub(super) type FeedItem = (u64, Result<PreparedMessage, String>);
 
-/// Input that fails once it is stopped. What was read before still reaches the receiver, except for an incomplete line.
+/// Input that fails once it is stopped. What was read before still reaches the receiver, except for an
+/// incomplete line.
 struct StoppableInput {
     input: Box<dyn Read + Send>,
     is_stopped: Arc<AtomicBool>,

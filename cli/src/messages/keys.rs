@@ -1,5 +1,5 @@
-//! Derives the idempotency keys of a file's messages. A key depends on the message and on the number of equal messages before it,
-//! not on its line. So you can repair or remove other lines, and send the file again.
+//! Derives the idempotency keys of a file's messages. A key depends on the message and on the number of equal
+//! messages before it, not on its line. So you can repair or remove other lines, and send the file again.
 
 use std::collections::HashMap;
 

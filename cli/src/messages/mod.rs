@@ -139,7 +139,8 @@ struct List {
 /// Which messages are shown.
 #[derive(Clone, Debug, clap::Args)]
 struct Filter {
-    /// Only of this status: held, pending, delivering, delivered, retrying, dead_letter, cancelled, expired, discarded.
+    /// Only of this status: held, pending, delivering, delivered, retrying, dead_letter, cancelled, expired,
+    /// discarded.
     #[arg(long)]
     status: Option<String>,
     /// Only for this service.
@@ -310,7 +311,8 @@ async fn resolve_held(client: &Client, output: Output, id: MessageId, how: &str)
     output.item(&response.body, &OUTCOME_COLUMNS)
 }
 
-/// Shows a message with its attempts. The JSON formats print the node's own text, with all that a newer node adds.
+/// Shows a message with its attempts. The JSON formats print the node's own text, with all that a newer node
+/// adds.
 pub(super) fn show(output: Output, response: &Answer) -> Result<(), Failure> {
     if !output.is_table() {
         return output.raw(&response.body);

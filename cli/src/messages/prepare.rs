@@ -51,7 +51,8 @@ impl PreparedMessage {
         self.with_key(|keys| format!(r#""idempotency_key":"{}""#, keys.legacy))
     }
 
-    /// The same with another content, so that a dry run reports the key as reused if version 0.2 has sent the message.
+    /// The same with another content, so that a dry run reports the key as reused if version 0.2 has sent the
+    /// message.
     pub(super) fn to_legacy_probe(&self) -> String {
         let mut probe = self.to_legacy_json();
         let members = hub_core::json::scan(&probe, usize::MAX).map(|shape| shape.members).unwrap_or_default();
@@ -103,12 +104,13 @@ impl MessagePreparer {
     }
 }
 
-/// The fields of a message in their order, each value as written. A field that is given twice stays twice: the hub refuses it.
+/// The fields of a message in their order, each value as written. A field that is given twice stays twice:
+/// the hub refuses it.
 struct Fields<'a>(Vec<(String, &'a RawValue)>);
 
 impl Fields<'_> {
-    /// Replaces short names such as `target`, and drops a key that is null, as exports write a missing one. Returns the new
-    /// message, or `None` if nothing has changed.
+    /// Replaces short names such as `target`, and drops a key that is null, as exports write a missing one.
+    /// Returns the new message, or `None` if nothing has changed.
     fn normalize(&mut self) -> Option<String> {
         let count = self.0.len();
         self.0.retain(|(name, value)| name != "idempotency_key" || value.get() != "null");

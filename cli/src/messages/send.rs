@@ -35,8 +35,8 @@ pub(super) struct Send {
     /// JSON; @FILE reads a file, - reads standard input.
     #[arg(long, value_name = "JSON|@FILE|-", allow_hyphen_values = true, required_unless_present = "file")]
     content: Option<String>,
-    /// Send every message of this file: JSON Lines, a JSON array, or CSV with a header; - reads standard input. The other
-    /// options apply to each message that does not set its own value.
+    /// Send every message of this file: JSON Lines, a JSON array, or CSV with a header; - reads standard
+    /// input. The other options apply to each message that does not set its own value.
     #[arg(long, value_name = "FILE|-")]
     file: Option<String>,
     /// Sending service [default: the token's service].
@@ -78,7 +78,8 @@ pub(super) struct Send {
     /// Retries after the first attempt, 0 to 100.
     #[arg(long, value_parser = clap::value_parser!(u8).range(0..=100), value_name = "N")]
     max_retries: Option<u8>,
-    /// Requests with the same key are carried out once [default: a new key; with --file, one made from each message].
+    /// Requests with the same key are carried out once
+    /// [default: a new key; with --file, one made from each message].
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
     /// Accept the message even if the target is not registered; it waits for it.

@@ -1,4 +1,5 @@
-//! `messages watch`: shows changes of messages as they happen. The API has no call that waits for them, so this command polls.
+//! `messages watch`: shows changes of messages as they happen. The API has no call that waits for them, so
+//! this command polls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +19,8 @@ use crate::{Exit, Failure, Output, output, time_args};
 /// The shortest and the longest interval between two polls.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(4);
-/// The pause after a poll is at least this many times as long as the poll, so that a watch takes little of a node.
+/// The pause after a poll is at least this many times as long as the poll, so that a watch takes little of a
+/// node.
 const IDLE_FACTOR: u32 = 4;
 /// Messages in the first page of a list and in each further one, and the most pages in one poll.
 const FIRST_PAGE_SIZE: usize = 50;
@@ -122,7 +124,8 @@ impl ChangeTracker {
         }
     }
 
-    /// Open messages that the lists no longer have. If they are too many, the next call goes on with the others.
+    /// Open messages that the lists no longer have. If they are too many, the next call goes on with the
+    /// others.
     fn missing(&mut self, polled: &Polled) -> Vec<MessageId> {
         let open = self.states.iter().filter(|(id, state)| state.is_open && !polled.contains_key(id));
         let mut ids: Vec<MessageId> = open.map(|(id, _)| *id).collect();
@@ -262,8 +265,8 @@ fn parse(item: &RawValue) -> Result<MessageView<'static>, Error> {
     serde_json::from_str(item.get()).map_err(|source| Error::Answer { source })
 }
 
-/// When a message reached its state, if it says so. One that was shown before may be `pending` again after a replay, and does not
-/// say since when.
+/// When a message reached its state, if it says so. One that was shown before may be `pending` again after a
+/// replay, and does not say since when.
 fn reported_change_time(message: &MessageView<'_>, is_new: bool) -> Option<Timestamp> {
     use MessageStatus as S;
     match message.status {

@@ -1,4 +1,5 @@
-//! Decides which rows of a round go into the next request, and what becomes of each. No row overtakes an earlier one of its key.
+//! Decides which rows of a round go into the next request, and what becomes of each. No row overtakes an
+//! earlier one of its key.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -60,8 +61,8 @@ impl Batch {
         }
     }
 
-    /// The rows that start sagas, in groups that can be sent at once. Each needs a request of its own. Rows with the same
-    /// idempotency key are in different groups, so that the earlier one wins.
+    /// The rows that start sagas, in groups that can be sent at once. Each needs a request of its own. Rows
+    /// with the same idempotency key are in different groups, so that the earlier one wins.
     pub(super) fn saga_groups(&self, max_size: usize) -> Vec<Vec<(usize, SagaStart)>> {
         let mut groups: Vec<Vec<(usize, SagaStart)>> = Vec::new();
         for (index, entry) in self.entries.iter().enumerate() {
@@ -102,7 +103,8 @@ impl Batch {
                 Some(problem) if part.len() > 1 && (is_batch_refusal(&problem) || problem.status == 429) => {
                     again.push(index)
                 }
-                // A retry would succeed once the hub has forgotten the key, and deliver what the key was to prevent.
+                // A retry would succeed once the hub has forgotten the key, and deliver what the key was to
+                // prevent.
                 Some(problem) if is_key_reused(&problem) => {
                     self.refuse(index, Refusal::until_corrected(&describe(&problem)));
                 }
@@ -129,7 +131,8 @@ impl Batch {
         self.parts.push_front(part);
     }
 
-    /// Only the first row of a key that is left counts as refused. If that row is unsent, the whole key stays as it is.
+    /// Only the first row of a key that is left counts as refused. If that row is unsent, the whole key stays
+    /// as it is.
     pub(super) fn finish(self, charset: Charset, changes: &mut RowChanges) {
         let mut is_head_refused = HashMap::new();
 
@@ -191,7 +194,8 @@ fn describe(problem: &Problem) -> String {
     storable(&output::one_line(&output::strip_errors_hint(&problem.to_string())), MAX_REASON_CHARS)
 }
 
-/// Doubles from a second. The jitter spreads the rows of a full target, so that they use its room as it appears.
+/// Doubles from a second. The jitter spreads the rows of a full target, so that they use its room as it
+/// appears.
 fn backoff_seconds(id: i64, attempts: u32) -> f64 {
     let mut hasher = DefaultHasher::new();
     (id, attempts).hash(&mut hasher);
@@ -246,7 +250,8 @@ mod tests {
         )
     }
 
-    /// Sends to a hub that stores a request whole or not at all, and is gone after `requests`. Returns the rows that it has stored.
+    /// Sends to a hub that stores a request whole or not at all, and is gone after `requests`. Returns the
+    /// rows that it has stored.
     fn send(rows: &[TestRow], mut room: usize, requests: usize) -> (Vec<usize>, RowChanges) {
         let mut batch = Batch::new((0..).zip(rows).map(entry).collect());
         let mut stored = Vec::new();

@@ -1,4 +1,5 @@
-//! Finds the fields of an object that is not valid JSON, such as one with Python's `NaN`, so that its row still blocks its key.
+//! Finds the fields of an object that is not valid JSON, such as one with Python's `NaN`, so that its row
+//! still blocks its key.
 
 use std::collections::BTreeMap;
 

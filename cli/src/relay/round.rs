@@ -1,5 +1,5 @@
-//! One round: lock, read, send, and write the results. A row is deleted only after the hub has accepted it or found it expired,
-//! so a crash at any point repeats rows with their idempotency keys, and loses none.
+//! One round: lock, read, send, and write the results. A row is deleted only after the hub has accepted it or
+//! found it expired, so a crash at any point repeats rows with their idempotency keys, and loses none.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -52,7 +52,8 @@ pub(super) struct Relay {
     /// `None` until the hub has responded, and after each failure.
     sender: Option<Sender>,
     default_sender: Option<ServiceName>,
-    /// Rows that the hub has, and that may still be in the table. They are not sent again: the hub forgets their keys.
+    /// Rows that the hub has, and that may still be in the table. They are not sent again: the hub forgets
+    /// their keys.
     undeleted: HashSet<RowId>,
     monitor: Arc<Monitor>,
     reporter: Arc<Reporter>,
@@ -134,7 +135,8 @@ impl Relay {
             batch.finish(table.charset(), &mut changes);
         }
         self.monitor.record_sent(changes.accepted.len() - sent_earlier);
-        // Undeleted rows come first in the table, so they are among the accepted ones again unless they are gone.
+        // Undeleted rows come first in the table, so they are among the accepted ones again unless they are
+        // gone.
         if !changes.accepted.is_empty() {
             self.undeleted = changes.accepted.iter().cloned().collect();
         }

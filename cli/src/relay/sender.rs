@@ -13,7 +13,8 @@ use super::batch::Batch;
 use super::error::RoundError;
 use crate::batch_policy::{BATCH_PATH, BatchResponse, atomic_results, may_accept_smaller, parse_results};
 
-/// A batch that has made progress ends after this time, so that its results are written before the lock expires.
+/// A batch that has made progress ends after this time, so that its results are written before the lock
+/// expires.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many sagas are started at a time.
 const SAGA_CONCURRENCY: usize = 32;
@@ -94,7 +95,8 @@ impl Sender {
             for ((index, _), result) in rows.iter().zip(results) {
                 match result {
                     Ok(()) => batch.record(&[*index], vec![None]),
-                    // This includes a 403: a token without the scope for sagas still sends messages. A 5xx is not the row's fault.
+                    // This includes a 403: a token without the scope for sagas still sends messages. A 5xx is
+                    // not the row's fault.
                     Err(Error::Refused(problem)) if problem.status != 401 && problem.status < 500 => {
                         batch.record(&[*index], vec![Some(*problem)])
                     }

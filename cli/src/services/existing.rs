@@ -21,8 +21,8 @@ pub(super) struct ExistingService {
 }
 
 impl ExistingService {
-    /// Reads the service; `None` if it is not registered. While the cluster has no leader, it tries again until the client's
-    /// timeout.
+    /// Reads the service; `None` if it is not registered. While the cluster has no leader, it tries again
+    /// until the client's timeout.
     pub(super) async fn read(client: &Client, name: &str) -> Result<Option<Self>, Error> {
         let began = source::instant();
         let mut refused = None;
@@ -64,7 +64,8 @@ impl ExistingService {
         }
     }
 
-    /// Whether every node merges a patch. Until the upgrade to 0.6 is finished, a command must send all settings.
+    /// Whether every node merges a patch. Until the upgrade to 0.6 is finished, a command must send all
+    /// settings.
     pub(super) const fn takes_patches(&self) -> bool {
         self.view.owners.is_some()
     }

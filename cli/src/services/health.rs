@@ -1,5 +1,5 @@
-//! Health as people see it: they also learn which instances nobody checks, and why a circuit breaker holds deliveries back. The
-//! JSON formats show what the hub sends.
+//! Health as people see it: they also learn which instances nobody checks, and why a circuit breaker holds
+//! deliveries back. The JSON formats show what the hub sends.
 
 use std::time::Duration;
 
@@ -144,7 +144,8 @@ pub(super) async fn show_list(
     output.page(&page.to_string().into(), LIST)
 }
 
-/// A service for a table: says `not checked` if it has no health check. The hub calls it passing until deliveries fail.
+/// A service for a table: says `not checked` if it has no health check. The hub calls it passing until
+/// deliveries fail.
 pub(super) fn mark_unchecked(service: &mut Value) {
     if service["checked"] == false || service["health_check"]["kind"] == "none" {
         relabel(service.get_mut("status"));
@@ -152,7 +153,8 @@ pub(super) fn mark_unchecked(service: &mut Value) {
     }
 }
 
-/// A response with a service, or with a page of them. Only a table says `not checked`: programs rely on `passing`.
+/// A response with a service, or with a page of them. Only a table says `not checked`: programs rely on
+/// `passing`.
 pub(super) fn for_output(output: Output, body: &Bytes) -> Result<Bytes, Failure> {
     if !output.is_table() {
         return Ok(body.clone());

@@ -54,7 +54,8 @@ enum Command {
     Deregister(deregister::Deregister),
     /// Change the limits on deliveries to a service; they override those of registrations and manifests.
     Limit(limit::Limit),
-    /// Give back settings that an operator has set, such as limits; those of a manifest or a registration apply again.
+    /// Give back settings that an operator has set, such as limits; those of a manifest or a registration
+    /// apply again.
     Unset(owners::Unset),
     /// Stop deliveries to a service; its messages wait.
     Pause(ActionArgs),

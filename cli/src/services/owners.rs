@@ -1,4 +1,5 @@
-//! Who has set the settings of a service: shows that, and gives an operator's settings back with `services unset`.
+//! Who has set the settings of a service: shows that, and gives an operator's settings back with
+//! `services unset`.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap_complete::ArgValueCompleter;

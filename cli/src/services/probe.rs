@@ -13,7 +13,8 @@ use super::service_path;
 use crate::output::{self, Column};
 use crate::{Exit, Failure, Output};
 
-/// Leaves out the id and the status of the message: the hub may not have stored it, and keeps no dead letter of a failed test.
+/// Leaves out the id and the status of the message: the hub may not have stored it, and keeps no dead letter
+/// of a failed test.
 const ITEM: &[Column] = &[
     ("error", "/error"),
     ("instance", "/attempt/instance"),

@@ -31,7 +31,8 @@ pub(super) struct Register {
     /// Whether the hub calls its instances, or its consumers receive messages [default: as it is, or push].
     #[arg(long, value_parser = one_of::<DeliveryMode>(DeliveryMode::WORDS), conflicts_with = "file")]
     mode: Option<DeliveryMode>,
-    /// Whether an ordering key goes on past a dead letter, or waits for it [default: as it is, or skip_dead_letters].
+    /// Whether an ordering key goes on past a dead letter, or waits for it
+    /// [default: as it is, or skip_dead_letters].
     #[arg(long, value_parser = one_of::<KeyOrdering>(KeyOrdering::WORDS), conflicts_with = "file")]
     ordering: Option<KeyOrdering>,
     /// The whole registration as JSON; - reads standard input.
@@ -44,7 +45,8 @@ pub(super) struct Register {
     /// Time limit for an attempt, in whole seconds [default: 10s].
     #[arg(long, value_parser = time_args::parse_seconds, value_name = "DURATION")]
     attempt_timeout: Option<u64>,
-    /// Most deliveries at a time on one node, 1 to 10,000 [default: the nodes' delivery.default_max_concurrency].
+    /// Most deliveries at a time on one node, 1 to 10,000
+    /// [default: the nodes' delivery.default_max_concurrency].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=10_000), value_name = "N")]
     max_concurrency: Option<u16>,
     /// Most deliveries a second from all nodes together, 1 to 100,000 [default: no limit].
@@ -73,7 +75,8 @@ pub(super) struct Register {
     if_match: Option<u64>,
 }
 
-/// The settings that go back to their defaults if the command has other settings, but leaves their option out.
+/// The settings that go back to their defaults if the command has other settings, but leaves their option
+/// out.
 const RESET_IF_LEFT_OUT: [Setting; 9] = [
     Setting::Path,
     Setting::Timeout,
@@ -285,8 +288,8 @@ fn destinations(requested: &Value, service: &Value) -> Option<String> {
     (!urls.is_empty()).then(|| format!("deliveries go to {}", urls.join(", ")))
 }
 
-/// Says that the service has one more instance: a corrected address does not replace the wrong one. `named` are the addresses
-/// that the command gave.
+/// Says that the service has one more instance: a corrected address does not replace the wrong one. `named`
+/// are the addresses that the command gave.
 fn added_instance_notice(before: &Value, service: &Value, named: &[String]) -> Option<String> {
     let text = |instance: &Value, field: &str| instance.get(field).and_then(Value::as_str).map(str::to_owned);
     let old = instances(before);

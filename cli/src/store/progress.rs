@@ -1,4 +1,5 @@
-//! Shows the progress of a command: as a bar on a terminal, as a line every few seconds in a log, and not at all with JSON output.
+//! Shows the progress of a command: as a bar on a terminal, as a line every few seconds in a log, and not at
+//! all with JSON output.
 
 use std::time::{Duration, Instant};
 

@@ -22,7 +22,8 @@ const AT_THE_END: &str =
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Args {
-    /// Also deliver the stored publications since then that the service has not had: a duration such as 24h, or a time (RFC 3339).
+    /// Also deliver the stored publications since then that the service has not had: a duration such as 24h,
+    /// or a time (RFC 3339).
     #[arg(long, value_name = "DURATION|TIME", value_parser = parse_since)]
     since: Option<Timestamp>,
     /// Most of those publications a second [default: 1000].
@@ -51,7 +52,8 @@ fn parse_since(text: &str) -> Result<Timestamp, String> {
     Ok(time_args::now().minus(time_args::parse_duration(text)?).max(Timestamp::EPOCH))
 }
 
-/// Says what the backfill of a new or repeated subscription does, and follows it. Ctrl+C only stops showing it.
+/// Says what the backfill of a new or repeated subscription does, and follows it. Ctrl+C only stops showing
+/// it.
 pub(super) async fn report(
     client: &Client,
     name: &SubscriptionName,

@@ -57,7 +57,8 @@ enum Command {
     Subscribe {
         #[command(flatten)]
         name: SubscriptionName,
-        /// Only this type of message, in which * stands for any characters; separate several by commas, or repeat it.
+        /// Only this type of message, in which * stands for any characters; separate several by commas, or
+        /// repeat it.
         #[arg(long = "type", value_name = "PATTERN")]
         types: Vec<String>,
         /// Only with this entry of the metadata; repeat a name to allow several values.

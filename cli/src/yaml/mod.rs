@@ -1,5 +1,5 @@
-//! Reads YAML as its author meant it. Where YAML would silently make something else of a value, the file is refused, or gets a
-//! warning.
+//! Reads YAML as its author meant it. Where YAML would silently make something else of a value, the file is
+//! refused, or gets a warning.
 
 mod numbers;
 mod scan;
@@ -24,7 +24,8 @@ pub(crate) struct Parsed<T> {
     pub(crate) warnings: Vec<String>,
 }
 
-/// The documents that are not empty. `is_secret` says under which keys the tags `!env` and `!file` are understood.
+/// The documents that are not empty. `is_secret` says under which keys the tags `!env` and `!file` are
+/// understood.
 pub(crate) fn parse<T: DeserializeOwned + Serialize>(
     text: &str,
     is_secret: fn(&[&str]) -> bool,
@@ -32,7 +33,8 @@ pub(crate) fn parse<T: DeserializeOwned + Serialize>(
     let scan::ScanResult { unusual_numbers, mut warnings } = scan::scan(text, is_secret)?;
     let documents: Vec<T> = deserialize(text)?;
 
-    // Only the parser knows which of these end up as numbers, and where their aliases go. So it reads them again, in quotes.
+    // Only the parser knows which of these end up as numbers, and where their aliases go. So it reads them
+    // again, in quotes.
     if !unusual_numbers.is_empty() {
         let as_written: Vec<T> = deserialize(&numbers::in_quotes(text, &unusual_numbers))?;
         for (read, written) in documents.iter().zip(&as_written) {

@@ -1,4 +1,5 @@
-//! Codes that YAML takes for numbers, such as `+15550100`. They matter in content and metadata, where no type says what is meant.
+//! Codes that YAML takes for numbers, such as `+15550100`. They matter in content and metadata, where no type
+//! says what is meant.
 
 use std::ops::Range;
 

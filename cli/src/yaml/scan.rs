@@ -1,4 +1,5 @@
-//! Finds what is lost once YAML has become values: tags, the spelling of numbers, and text that was taken for a comment.
+//! Finds what is lost once YAML has become values: tags, the spelling of numbers, and text that was taken for
+//! a comment.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -144,7 +145,8 @@ fn is_secret_source(tag: &Tag) -> bool {
     tag.suffix_in_namespace("!").is_some_and(|name| name == "env" || name == "file")
 }
 
-/// Whether it has `${NAME}`, or the word `$NAME`. A name in lower case is more likely part of a template for the target.
+/// Whether it has `${NAME}`, or the word `$NAME`. A name in lower case is more likely part of a template for
+/// the target.
 fn has_variable(value: &str) -> bool {
     let is_name = |name: &str| {
         name.starts_with(|first: char| first.is_ascii_uppercase())

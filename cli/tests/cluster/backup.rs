@@ -114,7 +114,8 @@ async fn status_of(http: &Http, url: &str, id: &str) -> anyhow::Result<String> {
     Ok(message["status"].as_str().unwrap_or_default().to_owned())
 }
 
-/// Saves a backup as `name` while messages come, and checks it. Returns the messages that were accepted before.
+/// Saves a backup as `name` while messages come, and checks it. Returns the messages that were accepted
+/// before.
 async fn save_under_load(http: &Http, nodes: &[TestNode], name: &str) -> anyhow::Result<Vec<String>> {
     let load = Load::start(http, nodes);
     until("some load", || async {

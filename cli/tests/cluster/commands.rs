@@ -140,7 +140,8 @@ async fn a_context_leads_to_its_cluster_and_the_shell_knows_its_names() -> anyho
     ensure!(list("services list --context here").await?, "MESSAGE_HUB_URL came before --context");
     ensure!(user.command("context use here").status().await?.success(), "not used");
     ensure!(!list("services list").await?, "the context in use came before MESSAGE_HUB_URL");
-    // As bash asks for the name after `services get`. The warning that --url overrides the context is not for the prompt.
+    // As bash asks for the name after `services get`. The warning that --url overrides the context is not for
+    // the prompt.
     for (more, index) in [(String::new(), "3"), (format!("--context here --url {} ", node.url), "7")] {
         let mut asked = user.command(&format!("-- message-hub services get {more}ta"));
         asked.env("MESSAGE_HUB_COMPLETE", "bash").env("_CLAP_COMPLETE_INDEX", index);

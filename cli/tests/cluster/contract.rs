@@ -1,4 +1,5 @@
-//! Every operation of the `OpenAPI` document, called through each of three nodes, its answer checked against the document.
+//! Every operation of the `OpenAPI` document, called through each of three nodes, its answer checked against
+//! the document.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! `dev` with real processes: its nodes take settings from the environment, commands find it, and the demo leaves
-//! nothing behind that fails.
+//! `dev` with real processes: its nodes take settings from the environment, commands find it, and the demo
+//! leaves nothing behind that fails.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! `message-hub doctor`, run as operators do: it finds what `serve` would refuse, and nothing wrong with a node that runs.
+//! `message-hub doctor`, run as operators do: it finds what `serve` would refuse, and nothing wrong with a
+//! node that runs.
 
 use std::net::TcpListener;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Encryption between nodes and for clients: a running cluster can begin to use it, strangers stay out, and new certificates
-//! need no restart.
+//! Encryption between nodes and for clients: a running cluster can begin to use it, strangers stay out, and
+//! new certificates need no restart.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -42,8 +42,8 @@ fn borrowed(all: &[(String, String)]) -> Vec<(&str, &str)> {
     all.iter().map(|(path, value)| (path.as_str(), value.as_str())).collect()
 }
 
-/// Sends to one node after the other until `stop`, and returns the ids of the accepted messages. Only a node that is down or not
-/// ready may refuse one.
+/// Sends to one node after the other until `stop`, and returns the ids of the accepted messages. Only a node
+/// that is down or not ready may refuse one.
 async fn traffic(http: Http, urls: Vec<String>, stop: Arc<AtomicBool>) -> anyhow::Result<Vec<String>> {
     let mut ids = Vec::new();
     for (number, url) in urls.iter().cycle().enumerate() {
@@ -135,7 +135,8 @@ async fn refused_node_advises_no_recovery(
     .await
 }
 
-/// Neither a node without encryption nor one with a certificate of another authority can join at `raft`, and both are told why.
+/// Neither a node without encryption nor one with a certificate of another authority can join at `raft`, and
+/// both are told why.
 async fn assert_untrusted_peers_rejected(folder: &Path, raft: &str) -> anyhow::Result<()> {
     let join = settings(&[("raft.join", raft), ("raft.join_timeout", "3s")]);
     let error = start_expecting_error(&folder.join("plain"), &borrowed(&join)).await?;

@@ -1,7 +1,8 @@
-//! A message with every field set goes through the API, a backup, delivery, and every way of sending it again.
+//! A message with every field set goes through the API, a backup, delivery, and every way of sending it
+//! again.
 //!
-//! The literal and the pattern of the request have no `..`, so a new field fails to compile until it is set and checked.
-//! `storage/src/suite/every_field.rs` covers the stores, `store copy` and the repair.
+//! The literal and the pattern of the request have no `..`, so a new field fails to compile until it is set
+//! and checked. `storage/src/suite/every_field.rs` covers the stores, `store copy` and the repair.
 
 use std::time::Duration;
 

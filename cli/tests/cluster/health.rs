@@ -1,5 +1,5 @@
-//! Health checks in a real cluster: each instance is checked by one node, every node says which, and what fails gets no
-//! deliveries.
+//! Health checks in a real cluster: each instance is checked by one node, every node says which, and what
+//! fails gets no deliveries.
 
 use anyhow::{Context, ensure};
 use hub_core::id::NodeId;
@@ -109,7 +109,8 @@ async fn heartbeats_at_any_node_keep_an_instance_in_and_outlive_the_leader() -> 
     let register = format!("{}/api/v1/services/register", nodes[0].url);
     let (status, answer) = http.post(&register, body).await?;
     assert_eq!(status, StatusCode::CREATED, "{answer}");
-    // One instance sends heartbeats to one node after the other, until every node knows that the other instance is silent.
+    // One instance sends heartbeats to one node after the other, until every node knows that the other
+    // instance is silent.
     let mut turn = 0;
     until("the quiet one is critical", || {
         turn += 1;
@@ -139,7 +140,8 @@ async fn heartbeats_at_any_node_keep_an_instance_in_and_outlive_the_leader() -> 
     let lost = nodes.iter().position(|node| node.id() == lost).context("no such node")?;
     nodes[lost].fail().await;
     let left: Vec<&TestNode> = nodes.iter().filter(|node| node.node.is_some()).collect();
-    // One heartbeat to a follower is enough, whichever node leads now, and the other instance is not forgotten.
+    // One heartbeat to a follower is enough, whichever node leads now, and the other instance is not
+    // forgotten.
     until("a heartbeat after the leader's death", || async {
         let status = heartbeat(&http, left[0], "quiet").await?;
         ensure!(status == StatusCode::NO_CONTENT, "{status}");

@@ -1,4 +1,5 @@
-//! Tokens of an identity provider at a real node: its key set in a file or fetched, and the rotation of its keys.
+//! Tokens of an identity provider at a real node: its key set in a file or fetched, and the rotation of its
+//! keys.
 
 use std::sync::Arc;
 

@@ -85,7 +85,8 @@ async fn a_clock_that_jumps_an_hour_disturbs_nothing_and_is_said() -> anyhow::Re
 
 const DAY: i64 = 24 * 3_600_000;
 
-/// A message that expires in an hour arrives, and one with a delay of two seconds waits that long. The times shown are right.
+/// A message that expires in an hour arrives, and one with a delay of two seconds waits that long. The times
+/// shown are right.
 async fn durations_last(http: &Http, url: &str) -> anyhow::Result<()> {
     let send = async |more: Value| {
         let mut body = json!({"sender_service": "tester", "target_service": "target", "message_type": "t", "content": 1});

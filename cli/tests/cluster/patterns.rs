@@ -1,4 +1,5 @@
-//! Pull, deferral, order, replies and topics on three nodes, with each call at another node than the one before.
+//! Pull, deferral, order, replies and topics on three nodes, with each call at another node than the one
+//! before.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

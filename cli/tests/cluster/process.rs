@@ -1,4 +1,5 @@
-//! The process itself: refused starts with their codes and exit codes, settings that are read again, and an orderly end.
+//! The process itself: refused starts with their codes and exit codes, settings that are read again, and an
+//! orderly end.
 
 use std::ffi::OsStr;
 use std::io::{Read, Write};

@@ -12,7 +12,8 @@ use crate::support::{
     wait_for_voters,
 };
 
-/// Far less than the ten seconds that a write may wait, or the thirty of a drain; generous for a busy machine.
+/// Far less than the ten seconds that a write may wait, or the thirty of a drain; generous for a busy
+/// machine.
 const FAIL_FAST_LIMIT: Duration = Duration::from_secs(5);
 
 /// Waits until the node is not ready, and names the missing majority as the reason.

@@ -60,8 +60,8 @@ async fn the_survivor_of_a_lost_majority_goes_on_alone_and_the_others_stay_out()
     let mut fresh = TestNode::start(&folder.path().join("4"), &[("raft.join", &joins)]).await?;
     fresh.ready(&http).await?;
     http.wait_delivered(&fresh.url, &id).await?;
-    // The nodes that were left behind are a majority, and have not heard of the recovery. They end as soon as they do, perhaps
-    // while they start.
+    // The nodes that were left behind are a majority, and have not heard of the recovery. They end as soon as
+    // they do, perhaps while they start.
     let started = nodes[0].restart().await;
     let _either_way = tokio::time::timeout(DEADLINE, nodes[1].restart()).await?;
     let ended: CodedError = match started {

@@ -21,7 +21,8 @@ async fn a_running_node_takes_them_over() -> anyhow::Result<()> {
     http.register(&url, "target", &receiver).await?;
     http.send_and_await_delivery(&url, "target", 1).await?;
 
-    // The receiver's address is no longer allowed: no service may name it, and the open connection is not used either.
+    // The receiver's address is no longer allowed: no service may name it, and the open connection is not
+    // used either.
     let changes = current.apply(&read(&[
         ("targets.allowed", "127.0.0.2/32"),
         ("breakers.threshold", "7"),

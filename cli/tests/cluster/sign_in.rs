@@ -1,4 +1,5 @@
-//! The settings that `docs/reference/sign-in.md` shows for each identity provider, and tokens as these providers issue them.
+//! The settings that `docs/reference/sign-in.md` shows for each identity provider, and tokens as these
+//! providers issue them.
 
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ use crate::support::{Http, TestNode};
 
 const PAGE: &str = include_str!("../../../docs/reference/sign-in.md");
 
-/// A provider's heading in the page, and what its tokens say besides `iss`, `aud` and times, for the client with this id.
+/// A provider's heading in the page, and what its tokens say besides `iss`, `aud` and times, for the client
+/// with this id.
 type Tokens = (&'static str, fn(&str) -> Value);
 
 const PROVIDERS: [Tokens; 5] = [
@@ -80,7 +82,8 @@ fn key_set(key: &RsaKeyPair) -> Value {
     ]})
 }
 
-/// Starts a provider that describes itself and serves `keys`. Returns its issuer, which is `path` below its own address.
+/// Starts a provider that describes itself and serves `keys`. Returns its issuer, which is `path` below its
+/// own address.
 async fn serve(path: String, keys: Value) -> anyhow::Result<(String, JoinSet<()>)> {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let origin = format!("http://{}", listener.local_addr()?);

@@ -115,7 +115,8 @@ async fn a_copy_of_a_folder_is_no_second_node() -> anyhow::Result<()> {
 async fn addresses_that_are_never_called_are_refused_when_they_are_registered() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
-    // One node has the default setting, which allows everything but loopback. The other also allows loopback, as `dev` does.
+    // One node has the default setting, which allows everything but loopback. The other also allows loopback,
+    // as `dev` does.
     let mut plain = TestNode::start(&folder.path().join("1"), &[("targets.allowed", "")]).await?;
     let mut open = TestNode::start(&folder.path().join("2"), &[]).await?;
     let own_rest = open.url.clone();

@@ -1,4 +1,5 @@
-//! Pages of `docs/` that must agree with the program. Three of them are made from its own tables: `HUB_WRITE_PAGES=1` writes them.
+//! Pages of `docs/` that must agree with the program. Three of them are made from its own tables:
+//! `HUB_WRITE_PAGES=1` writes them.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,5 +1,5 @@
-//! Three real processes whose leader is killed. These tests are in the default tier, which has no retries: they wait for states,
-//! and hold however often leadership moves on a busy machine.
+//! Three real processes whose leader is killed. These tests are in the default tier, which has no retries:
+//! they wait for states, and hold however often leadership moves on a busy machine.
 
 use std::collections::BTreeSet;
 

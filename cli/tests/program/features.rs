@@ -1,4 +1,5 @@
-//! `cargo run` and `cargo test --workspace` share one build, and a build for production has no features of tests.
+//! `cargo run` and `cargo test --workspace` share one build, and a build for production has no features of
+//! tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;

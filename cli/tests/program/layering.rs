@@ -1,5 +1,6 @@
-//! The crates of the workspace depend on each other in one direction: the shared types and core are at the bottom, the program
-//! on top. Between api, raft, storage, outbound and telemetry, only tests have dependencies.
+//! The crates of the workspace depend on each other in one direction: the shared types and core are at the
+//! bottom, the program on top. Between api, raft, storage, outbound and telemetry, only tests have
+//! dependencies.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
-//! Tests of the command line, of rules for the whole project, and a few of a real cluster. They are one program because each of
-//! them would have to link the whole hub.
+//! Tests of the command line, of rules for the whole project, and a few of a real cluster. They are one
+//! program because each of them would have to link the whole hub.
 
 #![cfg(test)]
 

@@ -1,4 +1,5 @@
-//! `participant check` finds that the example does all its duties, and finds the one that each other participant neglects.
+//! `participant check` finds that the example does all its duties, and finds the one that each other
+//! participant neglects.
 
 use std::collections::HashMap;
 use std::io::{BufRead as _, BufReader};

@@ -1,4 +1,5 @@
-//! `message-hub transactions` against a hub that gives fixed answers: what the command tells people beside the data.
+//! `message-hub transactions` against a hub that gives fixed answers: what the command tells people beside
+//! the data.
 
 use std::process::{Output, Stdio};
 

@@ -1,5 +1,5 @@
-//! A target that fails and comes back, on three nodes: its breaker opens on all of them, its messages wait without using up
-//! attempts, probes close it, and all of this takes few log entries.
+//! A target that fails and comes back, on three nodes: its breaker opens on all of them, its messages wait
+//! without using up attempts, probes close it, and all of this takes few log entries.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -88,7 +88,8 @@ async fn wait_for(
     .await
 }
 
-/// How many commands about breakers all nodes together have put in the log, without those that set the defaults.
+/// How many commands about breakers all nodes together have put in the log, without those that set the
+/// defaults.
 async fn entries(nodes: &[TestNode], http: &Http) -> anyhow::Result<u64> {
     entries_without(&["defaults"], nodes, http).await
 }

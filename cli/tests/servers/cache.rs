@@ -1,5 +1,5 @@
-//! Rate limits in a real cluster that shares a Redis: the nodes count together while it answers, each has its share while it
-//! does not, and no request fails because of it.
+//! Rate limits in a real cluster that shares a Redis: the nodes count together while it answers, each has its
+//! share while it does not, and no request fails because of it.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -334,8 +334,8 @@ async fn the_doctor_says_how_redis_is_and_what_it_lacks() -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Other programs find the breakers in Redis, even after Redis was emptied and after the leader has stopped, but not those of
-/// removed services.
+/// Other programs find the breakers in Redis, even after Redis was emptied and after the leader has stopped,
+/// but not those of removed services.
 #[tokio::test(flavor = "multi_thread")]
 async fn others_find_the_breakers_in_redis() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;

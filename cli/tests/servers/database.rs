@@ -1,5 +1,5 @@
-//! A database as the message store: no node leads the messages, every node delivers, and none needs a leader of `control` for
-//! that.
+//! A database as the message store: no node leads the messages, every node delivers, and none needs a leader
+//! of `control` for that.
 
 use anyhow::{Context, ensure};
 use hub_core::error::code;
@@ -365,8 +365,8 @@ async fn the_doctor_finds_what_is_wrong() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Other programs find the breakers in the database, even after the table was emptied and after the leader has stopped, but not
-/// those of removed services.
+/// Other programs find the breakers in the database, even after the table was emptied and after the leader
+/// has stopped, but not those of removed services.
 #[tokio::test(flavor = "multi_thread")]
 async fn others_find_the_breakers_in_the_database() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;

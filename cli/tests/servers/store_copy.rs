@@ -1,5 +1,5 @@
-//! A node moves from its own store into a database, and continues there with every message. Each arrives once, whatever fails in
-//! between.
+//! A node moves from its own store into a database, and continues there with every message. Each arrives
+//! once, whatever fails in between.
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};

@@ -1,4 +1,5 @@
-//! Moving from an existing hub: its database is refused as a store, and `store import` sends its unfinished rows once.
+//! Moving from an existing hub: its database is refused as a store, and `store import` sends its unfinished
+//! rows once.
 
 use std::collections::BTreeSet;
 use std::process::Stdio;

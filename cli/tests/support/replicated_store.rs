@@ -1,5 +1,5 @@
-//! The conformance suite of the message store over real Raft groups: a group of one, and three nodes that are asked through
-//! one that does not lead.
+//! The conformance suite of the message store over real Raft groups: a group of one, and three nodes that are
+//! asked through one that does not lead.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -182,7 +182,8 @@ impl Node {
     }
 }
 
-/// Calls that any node can answer go to one that does not lead. Lists and counters may lag there, so they go to the leader.
+/// Calls that any node can answer go to one that does not lead. Lists and counters may lag there, so they go
+/// to the leader.
 struct ViaFollower {
     other: Store,
     leader: Store,
@@ -349,7 +350,8 @@ impl AuditLog for ViaFollower {
     }
 }
 
-/// Runs a case on a fresh cluster; `None` if the leader changed meanwhile, so that the result says nothing about the store.
+/// Runs a case on a fresh cluster; `None` if the leader changed meanwhile, so that the result says nothing
+/// about the store.
 async fn run_case(case: &Case, count: usize) -> Option<suite::CaseResult> {
     let folder = tempfile::tempdir().unwrap();
     let env = TestEnv { clock: Arc::default(), slots: Arc::default() };

@@ -1,7 +1,7 @@
 //! TLS for the servers of tests, with a certificate of a private authority.
 //!
-//! The fixtures are a P-256 authority, and a server's certificate for `localhost` and 127.0.0.1 signed by it, both good
-//! for a hundred years; the authority's own key was thrown away.
+//! The fixtures are a P-256 authority, and a server's certificate for `localhost` and 127.0.0.1 signed by it,
+//! both good for a hundred years; the authority's own key was thrown away.
 
 use std::sync::Arc;
 

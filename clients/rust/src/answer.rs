@@ -28,7 +28,8 @@ impl Answer {
         serde_json::from_slice(body).map_err(|source| Error::Answer { source })
     }
 
-    /// The answer itself, unless it is a web page. No call of the hub has one as its answer, so another program sent it.
+    /// The answer itself, unless it is a web page. No call of the hub has one as its answer, so another
+    /// program sent it.
     pub(super) fn reject_html(self) -> Result<Self, Error> {
         if self.header(CONTENT_TYPE.as_str()).is_some_and(|kind| kind.starts_with("text/html")) {
             self.json::<IgnoredAny>()?;

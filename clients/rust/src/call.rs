@@ -93,8 +93,8 @@ impl Call {
         self
     }
 
-    /// Gives each node a minute more than the client's timeout, for calls whose answer waits for something: a drained backlog,
-    /// the votes of participants, another leader.
+    /// Gives each node a minute more than the client's timeout, for calls whose answer waits for something: a
+    /// drained backlog, the votes of participants, another leader.
     #[must_use]
     pub fn long(mut self) -> Self {
         self.is_long = true;

@@ -1,4 +1,5 @@
-//! The client itself: sends a call to one node after another until one gives a definite answer, and repeats writes.
+//! The client itself: sends a call to one node after another until one gives a definite answer, and repeats
+//! writes.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -109,14 +110,16 @@ impl Failures {
     }
 }
 
-/// Whether a refusal may pass while the client waits. A limit of the hub that names no wait, such as a full registry, does not.
+/// Whether a refusal may pass while the client waits. A limit of the hub that names no wait, such as a full
+/// registry, does not.
 fn is_retryable(problem: &Problem) -> bool {
     let limited = problem.status == 429 && (problem.retry_after_ms.is_some() || problem.code.is_empty());
     limited || problem.is_passing()
 }
 
-/// Whether an earlier node may have done the work although this one refuses it: rate limits apply before keys are compared, what
-/// was deleted is no longer found, and a message that was cancelled, replayed or discarded is in another state.
+/// Whether an earlier node may have done the work although this one refuses it: rate limits apply before keys
+/// are compared, what was deleted is no longer found, and a message that was cancelled, replayed or discarded
+/// is in another state.
 fn may_hide_success(call: &Call, problem: &Problem) -> bool {
     problem.status == 429
         || problem.code == code::MESSAGE_CONFLICT.to_string()
@@ -178,15 +181,15 @@ impl Client {
         client
     }
 
-    /// The same client, which reads its token from this file for each request, so that the token can be rotated. While the file
-    /// is missing or empty, the last token is used.
+    /// The same client, which reads its token from this file for each request, so that the token can be
+    /// rotated. While the file is missing or empty, the last token is used.
     #[must_use]
     pub fn with_token_file(&self, path: impl Into<PathBuf>) -> Self {
         Self { credentials: Credentials::file(path.into()), ..self.clone() }
     }
 
-    /// The same client, which calls `lookup` for the token of each request. If that fails, the request is not sent, and
-    /// the node counts as unreachable.
+    /// The same client, which calls `lookup` for the token of each request. If that fails, the request is not
+    /// sent, and the node counts as unreachable.
     #[must_use]
     pub fn with_token_lookup(&self, lookup: TokenLookup) -> Self {
         Self { credentials: Credentials::Lookup(lookup), ..self.clone() }
@@ -205,22 +208,25 @@ impl Client {
         self.within(self.timeout.saturating_add(wait.saturating_mul(nodes)))
     }
 
-    /// The same client, which calls `tell` with the reason before it repeats a call. People who wait for it then know why.
+    /// The same client, which calls `tell` with the reason before it repeats a call. People who wait for it
+    /// then know why.
     #[must_use]
     pub fn telling(&self, on_retry: fn(&str)) -> Self {
         Self { on_retry: Some(on_retry), ..self.clone() }
     }
 
-    /// The same client, which sends a write to each node at most once. Use it if you repeat calls yourself. It also asks further
-    /// nodes if an earlier one may have done the work, so the hub must recognize the repeat.
+    /// The same client, which sends a write to each node at most once. Use it if you repeat calls yourself.
+    /// It also asks further nodes if an earlier one may have done the work, so the hub must recognize the
+    /// repeat.
     #[must_use]
     pub fn one_round(&self) -> Self {
         Self { retry_policy: RetryPolicy::OncePerNode, ..self.clone() }
     }
 
-    /// The same client, which never repeats a write that may have been done. It asks the next node only if the one before cannot
-    /// be reached or refuses. After a lost answer, the outcome is [unknown](Error::Unknown). Use it for calls whose key the hub
-    /// does not remember: each repeat can take effect again.
+    /// The same client, which never repeats a write that may have been done. It asks the next node only if
+    /// the one before cannot be reached or refuses. After a lost answer, the outcome is
+    /// [unknown](Error::Unknown). Use it for calls whose key the hub does not remember: each repeat can take
+    /// effect again.
     #[must_use]
     pub fn once(&self) -> Self {
         Self { retry_policy: RetryPolicy::Never, ..self.clone() }
@@ -240,12 +246,13 @@ impl Client {
 
     /// Sends a call. If a node cannot be reached, is too busy, or does not answer, the next one is tried.
     ///
-    /// After 429, 503 or an unknown outcome, a write is repeated until the timeout. The client waits in between for as long as
-    /// the nodes ask. It gives up early if it reaches no node at all, or if the wait would last beyond the timeout. Reads are not
-    /// repeated: the refusal may be what the caller wants to know, as with `/readyz`.
+    /// After 429, 503 or an unknown outcome, a write is repeated until the timeout. The client waits in
+    /// between for as long as the nodes ask. It gives up early if it reaches no node at all, or if the wait
+    /// would last beyond the timeout. Reads are not repeated: the refusal may be what the caller wants to
+    /// know, as with `/readyz`.
     ///
-    /// A write has the same key each time, so it takes effect at most once while the hub remembers the key. For calls whose key
-    /// it does not remember, such as a test message, use [`once`](Self::once).
+    /// A write has the same key each time, so it takes effect at most once while the hub remembers the key.
+    /// For calls whose key it does not remember, such as a test message, use [`once`](Self::once).
     ///
     /// # Errors
     /// When no node answered with 2xx; see [`Error`].
@@ -514,7 +521,8 @@ mod tests {
         static TOLD: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
     }
 
-    /// The result of a call to a node that gives these answers, one after another, and the keys that the node got.
+    /// The result of a call to a node that gives these answers, one after another, and the keys that the node
+    /// got.
     async fn asked(call: Call, answers: &[&str]) -> (Result<Answer, Error>, Vec<String>) {
         asked_by(Client::clone, call, answers).await
     }
@@ -572,8 +580,8 @@ mod tests {
         }
     }
 
-    /// The result of a write to three nodes: nothing listens at the first address, the second node gives this answer, and the
-    /// third does the work.
+    /// The result of a write to three nodes: nothing listens at the first address, the second node gives this
+    /// answer, and the third does the work.
     async fn passed_on(chosen: fn(&Client) -> Client, answer: &str) -> Result<Answer, Error> {
         let gone = TcpSocket::new_v4().unwrap();
         gone.bind("127.0.0.1:0".parse().unwrap()).unwrap();

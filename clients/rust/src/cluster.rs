@@ -62,7 +62,8 @@ pub struct NodeView {
     /// Last entry that it has applied in each group, as reported to the node that answered.
     #[serde(default)]
     pub applied: BTreeMap<String, u64>,
-    /// Its setting for encryption between nodes: `off`, `allow` or `require`; `None` if the node that answered does not know.
+    /// Its setting for encryption between nodes: `off`, `allow` or `require`; `None` if the node that
+    /// answered does not know.
     #[serde(default)]
     pub tls: Option<String>,
 }
@@ -90,7 +91,8 @@ pub struct ClusterView {
 pub struct UpgradeView {
     /// The oldest version that a node may run.
     pub oldest_version: String,
-    /// The oldest version that a node may run once the upgrade is finished; the same if there is nothing to finish.
+    /// The oldest version that a node may run once the upgrade is finished; the same if there is nothing to
+    /// finish.
     pub next_oldest_version: String,
     /// Nodes that run a version older than `next_oldest_version`.
     pub outdated_nodes: Vec<u64>,

@@ -22,8 +22,8 @@ pub struct Download {
 }
 
 impl Client {
-    /// Sends a read-only call to one node after another until one answers with 2xx. The client's timeout applies to each
-    /// chunk, not to the whole call.
+    /// Sends a read-only call to one node after another until one answers with 2xx. The client's timeout
+    /// applies to each chunk, not to the whole call.
     ///
     /// # Errors
     /// No node answered with 2xx; see [`Error`].

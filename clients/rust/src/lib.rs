@@ -1,4 +1,5 @@
-//! A client of Message Hub's REST API. It fails over between nodes, keeps deadlines and returns problems as values.
+//! A client of Message Hub's REST API. It fails over between nodes, keeps deadlines and returns problems as
+//! values.
 
 mod answer;
 mod call;

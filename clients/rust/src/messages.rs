@@ -52,7 +52,8 @@ impl Client {
 }
 
 impl Messages<'_> {
-    /// Sends a message to its target or its topic. With `check`, the hub holds it until [`confirm`](Self::confirm).
+    /// Sends a message to its target or its topic. With `check`, the hub holds it until
+    /// [`confirm`](Self::confirm).
     ///
     /// The repeat of a message that has ended and is deleted has the status `Unknown("deleted")`.
     pub async fn send(self, message: &MessageInput) -> Result<AcceptedView, MessageError> {
@@ -61,8 +62,8 @@ impl Messages<'_> {
         Ok(response.json::<SendResponse>()?.into())
     }
 
-    /// Sends a message, and waits up to 60 seconds for its reply. If the time runs out, the result has no reply, and the hub keeps
-    /// trying.
+    /// Sends a message, and waits up to 60 seconds for its reply. If the time runs out, the result has no
+    /// reply, and the hub keeps trying.
     pub async fn request(
         self,
         message: &MessageInput,
@@ -105,8 +106,8 @@ impl Messages<'_> {
         Ok(self.client.send(post(format!("{MESSAGES}/{id}/ack"), input)?).await?.json()?)
     }
 
-    /// Like [`ack`](Self::ack), and names the attempt that did the work. If a later one holds the message, its ordering key waits for
-    /// that. Needs a hub of version 0.4.
+    /// Like [`ack`](Self::ack), and names the attempt that did the work. If a later one holds the message,
+    /// its ordering key waits for that. Needs a hub of version 0.4.
     pub async fn ack_attempt(
         self,
         id: MessageId,

@@ -13,7 +13,8 @@ use url::Url;
 use super::credentials::Credentials;
 use super::{Client, Error};
 
-/// How long an unused connection is kept. The pool may open a spare one, on which a node answers 408 after ten seconds.
+/// How long an unused connection is kept. The pool may open a spare one, on which a node answers 408 after
+/// ten seconds.
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Which nodes to call, and with which token.
@@ -23,8 +24,9 @@ pub struct Options {
     pub urls: Vec<Url>,
     /// Bearer token.
     pub token: Option<SecretString>,
-    /// Timeout for the whole call, over all nodes and repeats. The hub remembers the keys of most changes for only a minute
-    /// (those of messages and transactions for longer), so a longer timeout can carry out such a change twice.
+    /// Timeout for the whole call, over all nodes and repeats. The hub remembers the keys of most changes for
+    /// only a minute (those of messages and transactions for longer), so a longer timeout can carry out such
+    /// a change twice.
     pub timeout: Duration,
     /// Authorities (PEM) to trust for the nodes' certificates, besides the public ones.
     pub authorities: Option<Vec<u8>>,

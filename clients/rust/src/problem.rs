@@ -86,8 +86,8 @@ impl Problem {
         problem
     }
 
-    /// Whether the outcome of a write is unknown. The hub says so itself, unless it failed at any step (500). A proxy in front of
-    /// it does not know what a node did before the connection broke.
+    /// Whether the outcome of a write is unknown. The hub says so itself, unless it failed at any step (500).
+    /// A proxy in front of it does not know what a node did before the connection broke.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         let is_of_proxy = self.code.is_empty() && self.status >= 500;

@@ -1,7 +1,7 @@
 //! The body of a registration, with the settings that version 0.5 had.
 //!
-//! These types are released, and a new field would break the programs that name all fields. So they are kept apart
-//! from the hub's own, which grow. To send a newer setting, write the body as JSON.
+//! These types are released, and a new field would break the programs that name all fields. So they are kept
+//! apart from the hub's own, which grow. To send a newer setting, write the body as JSON.
 #![expect(missing_docs, reason = "the OpenAPI document describes each field under the same name")]
 
 use hub_types::breaker::BreakerInput;

@@ -28,8 +28,8 @@ pub fn fill(bytes: &mut [u8]) -> Result<(), NoRandomness> {
     aws_lc_rs::rand::fill(bytes).map_err(|_| NoRandomness)
 }
 
-/// A new key for one request: 32 hexadecimal digits that begin with the time. PostgreSQL keeps such keys side by side, while each
-/// random one changes another page of its index.
+/// A new key for one request: 32 hexadecimal digits that begin with the time. PostgreSQL keeps such keys side
+/// by side, while each random one changes another page of its index.
 ///
 /// # Errors
 /// When the system's source of randomness fails.

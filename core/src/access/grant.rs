@@ -132,14 +132,16 @@ impl Identity {
         format!("{}{ISSUER_SEPARATOR}{}", self.issuer, self.subject)
     }
 
-    /// The caller, with the rights of all grants that apply. The first one with a service decides which service it speaks for.
+    /// The caller, with the rights of all grants that apply. The first one with a service decides which
+    /// service it speaks for.
     pub fn into_principal(self, grants: &[Grant]) -> Principal {
         let mut grants: Vec<_> = grants.iter().filter(|grant| grant.applies_to(&self)).cloned().collect();
         let service = grants.iter().find_map(|grant| grant.service.clone());
         grants.retain(|grant| grant.service.is_none() || grant.service == service);
 
         Principal {
-            // Idempotency keys and sagas belong to the subject, and must outlast a change from the hub's own tokens.
+            // Idempotency keys and sagas belong to the subject, and must outlast a change from the hub's own
+            // tokens.
             subject: service.as_ref().map_or_else(|| self.qualified_subject(), ToString::to_string),
             no_service_reason: service.is_none().then(|| "none of its grants has a `service`".to_owned()),
             service,

@@ -134,7 +134,8 @@ pub struct Principal {
     pub grants: Vec<Grant>,
     /// Its token; `None` if calls need none.
     pub token: Option<TokenInfo>,
-    /// Set if a topic has or had the name of its service: see [`State::publications_until`](crate::control::State::publications_until).
+    /// Set if a topic has or had the name of its service: see
+    /// [`State::publications_until`](crate::control::State::publications_until).
     pub publications_until: Option<Timestamp>,
 }
 
@@ -145,7 +146,8 @@ impl Principal {
         self.scopes.contains(&scope)
     }
 
-    /// Whether the caller may do anything. Any pod or employee can get a token without rights from an identity provider.
+    /// Whether the caller may do anything. Any pod or employee can get a token without rights from an
+    /// identity provider.
     pub fn has_any_right(&self) -> bool {
         !self.scopes.is_empty() || !self.manages.is_empty()
     }
@@ -172,7 +174,8 @@ impl Principal {
         self.service.as_ref() == Some(service)
     }
 
-    /// Whether a message that was sent to `target` at this time is for the caller, and not for a topic of the same name.
+    /// Whether a message that was sent to `target` at this time is for the caller, and not for a topic of the
+    /// same name.
     #[must_use]
     pub fn is_target(&self, target: &ServiceName, sent_at: Timestamp) -> bool {
         self.is_service(target) && self.publications_until.is_none_or(|until| sent_at > until)

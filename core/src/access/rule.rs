@@ -49,7 +49,8 @@ impl AccessRules {
         self.0.get(target).is_some_and(|rule| rule.mode == AccessMode::Enforce && rule.senders.is_some())
     }
 
-    /// Whether an enforced rule lets this service, or a caller that is none, send no type at all to the target.
+    /// Whether an enforced rule lets this service, or a caller that is none, send no type at all to the
+    /// target.
     #[must_use]
     pub fn shuts_out(&self, service: Option<&ServiceName>, target: &ServiceName) -> bool {
         let mut allowed = self.0.get(target).into_iter().flat_map(|rule| rule.senders.iter().flatten());

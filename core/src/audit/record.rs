@@ -14,8 +14,8 @@ use crate::time::Timestamp;
 /// One change by an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Its id, which begins with its time, so that newer ids are greater. Writing a record again under the same id changes
-    /// nothing.
+    /// Its id, which begins with its time, so that newer ids are greater. Writing a record again under the
+    /// same id changes nothing.
     pub id: Uuid,
     /// When the action took place.
     pub at: Timestamp,
@@ -55,8 +55,8 @@ impl Record {
         }
     }
 
-    /// The record of a breaker's transition, if an operator made it. The same transition gives the same record on every node:
-    /// epochs are never reused, even if the service name is.
+    /// The record of a breaker's transition, if an operator made it. The same transition gives the same
+    /// record on every node: epochs are never reused, even if the service name is.
     #[must_use]
     pub fn from_breaker_transition(service: &ServiceName, transition: &Transition) -> Option<Self> {
         let Initiator::Operator { actor, reason } = &transition.initiator else { return None };

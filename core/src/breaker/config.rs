@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::FieldError;
 
-/// The settings of one service's breaker. Rates are in thousandths, so that every node computes the same result.
+/// The settings of one service's breaker. Rates are in thousandths, so that every node computes the same
+/// result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {

@@ -14,13 +14,13 @@ use crate::time::{LeaderClock, Timestamp};
 
 /// How long after getting the lease its holder may begin a delivery.
 const BEGIN_WINDOW: Duration = Duration::from_secs(3);
-/// How long the lease outlasts a delivery that began at the last moment. The clocks of the holder and of a later leader may
-/// differ by this much without two probes overlapping.
+/// How long the lease outlasts a delivery that began at the last moment. The clocks of the holder and of a
+/// later leader may differ by this much without two probes overlapping.
 const MAX_CLOCK_SKEW: Duration = LeaderClock::TOLERANCE;
 
-/// How long after the next probe is due the message of a failed probe is held back, so that another message, if there is one,
-/// becomes the next probe. A node that did not use its lease also waits this long before it asks again, so that others can go
-/// first.
+/// How long after the next probe is due the message of a failed probe is held back, so that another message,
+/// if there is one, becomes the next probe. A node that did not use its lease also waits this long before it
+/// asks again, so that others can go first.
 const FAILED_PROBE_DELAY: Duration = Duration::from_secs(1);
 
 /// The outcome of a probe.
@@ -45,8 +45,9 @@ pub enum ProbeOutcome {
 impl ProbeOutcome {
     /// The outcome of a call; `None` if the call says nothing about the target: the lease then continues.
     ///
-    /// `after_success`: the previous probe succeeded. An ambiguous failure then counts as the message's. Otherwise, a service
-    /// whose backlog holds bad messages and a single good one would never close its breaker.
+    /// `after_success`: the previous probe succeeded. An ambiguous failure then counts as the message's.
+    /// Otherwise, a service whose backlog holds bad messages and a single good one would never close its
+    /// breaker.
     #[must_use]
     pub const fn from_evidence(evidence: Evidence, after_success: bool) -> Option<Self> {
         match evidence {
@@ -69,8 +70,9 @@ impl Probe {
 }
 
 impl LocalBreaker {
-    /// When the message of a failed probe or trial may be tried again. The next probe or trial takes another message,
-    /// whatever the priority and due time of this one. `None` for other deliveries, and for those that did not fail.
+    /// When the message of a failed probe or trial may be tried again. The next probe or trial takes another
+    /// message, whatever the priority and due time of this one. `None` for other deliveries, and for those
+    /// that did not fail.
     #[must_use]
     pub fn failed_probe_retry_at(
         &self,
@@ -101,11 +103,12 @@ impl LocalBreaker {
         next.map(|at| at.plus(FAILED_PROBE_DELAY))
     }
 
-    /// Gives this node's lease back once it is too late to begin a delivery under it; [`Self::unreported_outcome`] says so. Returns
-    /// when it is or was too late: if that is after `now`, the node still has the lease.
+    /// Gives this node's lease back once it is too late to begin a delivery under it;
+    /// [`Self::unreported_outcome`] says so. Returns when it is or was too late: if that is after `now`, the
+    /// node still has the lease.
     ///
-    /// `None` if there is nothing to give back, or if the target may still be busy with a delivery that this process no longer
-    /// follows. That lease runs out by itself.
+    /// `None` if there is nothing to give back, or if the target may still be busy with a delivery that this
+    /// process no longer follows. That lease runs out by itself.
     pub fn return_lease(&mut self, record: &Record, me: NodeId, now: Timestamp) -> Option<Timestamp> {
         let Phase::HalfOpen { probe, .. } = &record.phase else { return None };
         let is_own = probe.node == me && self.granted.is_some_and(|epoch| epoch <= record.epoch);
@@ -131,10 +134,11 @@ impl Record {
     /// Grants the probe to a node that holds a due message.
     ///
     /// # Errors
-    /// [`Refused`] if the node asked at another epoch, if an operator controls the breaker, or if the breaker is not open,
-    /// the probe is not due yet or another node has it.
+    /// [`Refused`] if the node asked at another epoch, if an operator controls the breaker, or if the breaker
+    /// is not open, the probe is not due yet or another node has it.
     pub fn request_probe(&mut self, cx: &Context<'_>, node: NodeId, epoch: u64) -> Result<(), Refused> {
-        // Asking after a lease has run out also ends that lease, which changes the epoch: the node need not ask again.
+        // Asking after a lease has run out also ends that lease, which changes the epoch: the node need not
+        // ask again.
         self.check_epoch(epoch)?;
         let ended = matches!(&self.phase, Phase::HalfOpen { probe, .. } if probe.lease_until <= cx.clock);
         self.tick(cx);
@@ -160,8 +164,8 @@ impl Record {
         }
     }
 
-    /// Takes the holder's report. Each epoch takes one report: a success that does not close the breaker yet renews the lease
-    /// at a new epoch. After an unused lease, any node may ask for the next one at once.
+    /// Takes the holder's report. Each epoch takes one report: a success that does not close the breaker yet
+    /// renews the lease at a new epoch. After an unused lease, any node may ask for the next one at once.
     ///
     /// # Errors
     /// [`Refused`] if the lease has another epoch or another holder.
@@ -213,8 +217,8 @@ impl Record {
         self.mode == Mode::Auto && matches!(&self.phase, Phase::Open { retry_at, .. } if *retry_at > clock)
     }
 
-    /// Allows the next probe because the target looks healthy: at once, but not sooner than `spacing` after the last one failed,
-    /// nor before the time that the target itself asked for. Never closes a breaker.
+    /// Allows the next probe because the target looks healthy: at once, but not sooner than `spacing` after
+    /// the last one failed, nor before the time that the target itself asked for. Never closes a breaker.
     pub fn expedite_probe(&mut self, clock: Timestamp, spacing: Duration) {
         if !self.is_open_past(clock) {
             return;

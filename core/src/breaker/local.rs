@@ -1,5 +1,5 @@
-//! One node's own view of a target: the calls it has seen, its verdict, its current probe, and whether it may call the target
-//! now.
+//! One node's own view of a target: the calls it has seen, its verdict, its current probe, and whether it may
+//! call the target now.
 
 use std::time::Duration;
 
@@ -16,15 +16,16 @@ use crate::time::Timestamp;
 
 /// How long a node waits for an answer after asking for the probe.
 const PROBE_REQUEST_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a node keeps its verdict to itself if a burst of bad messages may have caused it. Meanwhile, it sends only trials.
+/// How long a node keeps its verdict to itself if a burst of bad messages may have caused it. Meanwhile, it
+/// sends only trials.
 const CONFIRM_PERIOD: Duration = Duration::from_secs(3);
 /// The time between two of these trials, in which a good message may arrive.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 /// A high `failure_threshold` must not flood a target that may only be overloaded.
 const MAX_CALLS_WHILE_SILENT: u16 = 10;
 
-/// An unhealthy verdict, with the evidence behind it. It holds until a delivery succeeds, not until the window is empty: a
-/// lack of data does not make a target healthy.
+/// An unhealthy verdict, with the evidence behind it. It holds until a delivery succeeds, not until the
+/// window is empty: a lack of data does not make a target healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct UnhealthyVerdict {
     /// The threshold that the target's calls have crossed.
@@ -40,7 +41,8 @@ pub struct UnhealthyVerdict {
 /// What follows from a finished delivery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct CallEffects {
-    /// Whether the verdict turned unhealthy or became certain (`true`), or turned healthy (`false`); `None` if it did not change.
+    /// Whether the verdict turned unhealthy or became certain (`true`), or turned healthy (`false`); `None`
+    /// if it did not change.
     pub verdict_change: Option<bool>,
     /// The outcome to propose for the probe of this epoch.
     pub probe_outcome: Option<(u64, ProbeOutcome)>,
@@ -49,11 +51,11 @@ pub struct CallEffects {
 /// What else bears on the result of a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CallContext {
-    /// Another instance of the target works. Failures are then counted, but neither turn the verdict unhealthy nor slow the target
-    /// down.
+    /// Another instance of the target works. Failures are then counted, but neither turn the verdict
+    /// unhealthy nor slow the target down.
     pub has_healthy_instance: bool,
-    /// An earlier call may still succeed. Errors return sooner than successes, so a few among many calls would look like failures
-    /// in a row. They are counted, and the verdict waits for the earlier call.
+    /// An earlier call may still succeed. Errors return sooner than successes, so a few among many calls
+    /// would look like failures in a row. They are counted, and the verdict waits for the earlier call.
     pub awaits_earlier_call: bool,
     /// The call was a delivery that timed out.
     pub is_timeout: bool,
@@ -63,15 +65,15 @@ pub struct CallContext {
     pub time_to_success: Duration,
 }
 
-/// A delivery that was let through. End it with [`LocalBreaker::finish`], or with [`LocalBreaker::cancel`] if nothing was sent or
-/// the call was cut off.
+/// A delivery that was let through. End it with [`LocalBreaker::finish`], or with [`LocalBreaker::cancel`] if
+/// nothing was sent or the call was cut off.
 #[must_use = "a probe that is neither finished nor given back blocks all other probes of this node"]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CallTicket {
     /// What let it through.
     pub permit: CallPermit,
-    /// The epoch at which the record had last closed when the delivery began: its result counts only until the record closes
-    /// again.
+    /// The epoch at which the record had last closed when the delivery began: its result counts only until
+    /// the record closes again.
     closed_epoch: u64,
 }
 
@@ -91,14 +93,16 @@ pub struct LocalBreaker {
     pub(super) probe_in_flight: bool,
     /// The last outcome of a probe, with its lease's epoch: each epoch takes one.
     pub(super) probe_outcome: Option<(u64, ProbeOutcome)>,
-    /// The epoch of the first lease that this process got. An older lease may be in use by a delivery that an earlier process of
-    /// this node left behind.
+    /// The epoch of the first lease that this process got. An older lease may be in use by a delivery that an
+    /// earlier process of this node left behind.
     pub(super) granted: Option<u64>,
-    /// A probe was given back since this node last asked for one. The target may have received it all the same.
+    /// A probe was given back since this node last asked for one. The target may have received it all the
+    /// same.
     pub(super) probe_cancelled: bool,
     /// When the next trial may begin, if this node decides on its own.
     pub(super) trial_at: Option<Timestamp>,
-    /// The epoch at which the node last asked for the probe, and when it may ask again if the record is still at that epoch.
+    /// The epoch at which the node last asked for the probe, and when it may ask again if the record is still
+    /// at that epoch.
     pub(super) next_probe_request: Option<(u64, Timestamp)>,
     /// Most concurrent calls of transactions after closing; `None` if the breaker sets no limit.
     limit: Option<u16>,
@@ -109,8 +113,8 @@ pub struct LocalBreaker {
     pub(super) objected_to: Option<Timestamp>,
 }
 
-/// When a failure report was made, by the leader's clock, and when this node saw it, by its own. The difference is the offset
-/// between the two clocks plus the time that the entry took to arrive.
+/// When a failure report was made, by the leader's clock, and when this node saw it, by its own. The
+/// difference is the offset between the two clocks plus the time that the entry took to arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct FailureReportTime {
     pub(super) at: Timestamp,
@@ -138,8 +142,8 @@ impl LocalBreaker {
         self.unhealthy.as_ref()
     }
 
-    /// The verdict under `config`. The settings may have changed since the target turned unhealthy, and calls from before the
-    /// record closed no longer count.
+    /// The verdict under `config`. The settings may have changed since the target turned unhealthy, and calls
+    /// from before the record closed no longer count.
     pub(super) fn verdict(&self, record: &Record, config: &Config) -> Option<(Cause, &UnhealthyVerdict)> {
         let unhealthy = self.unhealthy.as_ref().filter(|_| record.closed_epoch == self.closed_epoch)?;
         Cause::from_counts(&unhealthy.counts, config).map(|cause| (cause, unhealthy))
@@ -157,13 +161,14 @@ impl LocalBreaker {
         self.streak.last_success()
     }
 
-    /// Records an ambiguous failure of `subject`, before its call is finished. The result decides whether it counts.
+    /// Records an ambiguous failure of `subject`, before its call is finished. The result decides whether it
+    /// counts.
     pub fn record_ambiguous(&mut self, subject: &CallSubject) -> Recurrence {
         self.streak.record(subject)
     }
 
-    /// If the target is silent: how many more messages have to time out for a verdict. At its adaptive limit of one, each of them
-    /// would take a whole timeout.
+    /// If the target is silent: how many more messages have to time out for a verdict. At its adaptive limit
+    /// of one, each of them would take a whole timeout.
     #[must_use]
     pub fn missing_timeouts(&self, config: &Config) -> Option<u16> {
         let missing = config.failure_threshold.saturating_sub(self.window.consecutive());
@@ -171,14 +176,15 @@ impl LocalBreaker {
         (missing > 0 && self.streak.is_silent()).then_some(missing)
     }
 
-    /// Most concurrent calls of transactions during the slow start. Deliveries have their own [limiter](crate::concurrency).
+    /// Most concurrent calls of transactions during the slow start. Deliveries have their own
+    /// [limiter](crate::concurrency).
     #[must_use]
     pub const fn limit(&self) -> Option<u16> {
         self.limit
     }
 
-    /// Follows the record. After it has closed (or another service has taken the name), forgets what was seen before and
-    /// starts again with one delivery at a time. Returns whether that happened.
+    /// Follows the record. After it has closed (or another service has taken the name), forgets what was seen
+    /// before and starts again with one delivery at a time. Returns whether that happened.
     pub fn sync(&mut self, record: Option<&Record>, now: Timestamp) -> bool {
         let epoch = record.map_or(0, |record| record.closed_epoch);
         let has_closed = epoch != self.closed_epoch;
@@ -204,7 +210,8 @@ impl LocalBreaker {
         has_closed
     }
 
-    /// Drops a verdict that bad messages can explain, if the target has succeeded on another node since its failures began.
+    /// Drops a verdict that bad messages can explain, if the target has succeeded on another node since its
+    /// failures began.
     fn refute(&mut self, success: Timestamp) {
         if self.unhealthy.is_some_and(|unhealthy| {
             unhealthy.cause.is_ambiguous(&unhealthy.counts) && unhealthy.since <= success
@@ -216,7 +223,8 @@ impl LocalBreaker {
         }
     }
 
-    /// Forgets the counted calls, because they went to instances that are gone. Keeps them if an unhealthy verdict rests on them.
+    /// Forgets the counted calls, because they went to instances that are gone. Keeps them if an unhealthy
+    /// verdict rests on them.
     pub fn reset_window(&mut self) {
         if self.unhealthy.is_none() {
             self.window = Window::default();
@@ -255,8 +263,8 @@ impl LocalBreaker {
         }
     }
 
-    /// Notes that the node asks for the probe at `epoch`. It does not ask again until it gets an answer or a second has
-    /// passed.
+    /// Notes that the node asks for the probe at `epoch`. It does not ask again until it gets an answer or a
+    /// second has passed.
     pub fn on_probe_requested(&mut self, epoch: u64, now: Timestamp) {
         self.next_probe_request = Some((epoch, now.plus(PROBE_REQUEST_INTERVAL)));
         self.probe_cancelled = false;
@@ -350,8 +358,8 @@ impl LocalBreaker {
         CallEffects { verdict_change, probe_outcome }
     }
 
-    /// Gives trials the time to refute a new verdict, if bad messages or too many calls may have caused it. `call` is the one that
-    /// turned it.
+    /// Gives trials the time to refute a new verdict, if bad messages or too many calls may have caused it.
+    /// `call` is the one that turned it.
     fn begin_confirmation(
         &mut self,
         call: &CallSample,
@@ -439,10 +447,12 @@ pub enum CallPermit {
     Probe {
         /// The lease's epoch.
         epoch: u64,
-        /// When the delivery must have ended, answered or not. By this node's clock, which may be behind the leader's.
+        /// When the delivery must have ended, answered or not. By this node's clock, which may be behind the
+        /// leader's.
         deadline: Timestamp,
     },
-    /// A delivery that this node tries on its own: its own verdict is unhealthy, or there is no quorum to ask.
+    /// A delivery that this node tries on its own: its own verdict is unhealthy, or there is no quorum to
+    /// ask.
     Trial,
 }
 
@@ -461,9 +471,9 @@ pub enum Gate {
 }
 
 impl LocalBreaker {
-    /// Decides from the replicated record (`None`: the service has none), this node's own state and its clock. `quorum` says
-    /// whether proposals can succeed at the moment: if not, the last record applies, and this node may try deliveries on its
-    /// own.
+    /// Decides from the replicated record (`None`: the service has none), this node's own state and its
+    /// clock. `quorum` says whether proposals can succeed at the moment: if not, the last record applies, and
+    /// this node may try deliveries on its own.
     #[must_use]
     pub fn gate(
         &self,

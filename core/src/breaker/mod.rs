@@ -1,8 +1,8 @@
 //! Circuit breakers: what each node sees of a target, what the cluster agrees on, and what a node may do now.
 //!
-//! A node counts its own calls in a [`Window`], and stops by itself the moment its verdict turns unhealthy ([`LocalBreaker`]).
-//! The cluster keeps one [`Record`] for each service. It hears of changed verdicts, results of probes and operators' overrides,
-//! but never of single calls.
+//! A node counts its own calls in a [`Window`], and stops by itself the moment its verdict turns unhealthy
+//! ([`LocalBreaker`]). The cluster keeps one [`Record`] for each service. It hears of changed verdicts,
+//! results of probes and operators' overrides, but never of single calls.
 
 mod config;
 mod lease;

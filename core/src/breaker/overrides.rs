@@ -81,7 +81,8 @@ impl From<Refused> for OverrideError {
 }
 
 impl Record {
-    /// Performs `force-open`, `force-close`, `observe` and `auto`. A breaker that was held open is probed before it closes.
+    /// Performs `force-open`, `force-close`, `observe` and `auto`. A breaker that was held open is probed
+    /// before it closes.
     ///
     /// # Errors
     /// [`OverrideError`] if the override has no effect. Changes that were due anyway are still made.
@@ -156,8 +157,8 @@ impl Record {
         Ok(())
     }
 
-    /// Performs `config`: gives the breaker its own settings, or the defaults if `None`. Nodes keep the calls that they have
-    /// counted, and report their verdict under the new settings.
+    /// Performs `config`: gives the breaker its own settings, or the defaults if `None`. Nodes keep the calls
+    /// that they have counted, and report their verdict under the new settings.
     ///
     /// # Errors
     /// As [`Self::set_mode`].

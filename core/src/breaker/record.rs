@@ -131,8 +131,8 @@ pub enum Phase {
 /// One service's breaker. A service without one is closed, in mode auto, at epoch 0.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Record {
-    /// Rises with each change except votes: a command with another epoch has no effect. A record begins at the log index of
-    /// the entry that created it, so that no epoch is reused when a service name is.
+    /// Rises with each change except votes: a command with another epoch has no effect. A record begins at
+    /// the log index of the entry that created it, so that no epoch is reused when a service name is.
     pub epoch: u64,
     /// Whether it is closed, open or half-open, with the data of that state.
     pub phase: Phase,
@@ -144,9 +144,11 @@ pub struct Record {
     pub actor: Option<Arc<str>>,
     /// Why.
     pub reason: Option<Arc<str>>,
-    /// Settings from an operator; if `None`, those that the service registered with, or the cluster's defaults, apply.
+    /// Settings from an operator; if `None`, those that the service registered with, or the cluster's
+    /// defaults, apply.
     pub config: Option<Config>,
-    /// How often it has opened without a long enough healthy time in between. Decides how long it stays open the next time.
+    /// How often it has opened without a long enough healthy time in between. Decides how long it stays open
+    /// the next time.
     pub trip_count: u32,
     /// Probes that succeeded since the last failure.
     pub successes: u32,
@@ -156,7 +158,8 @@ pub struct Record {
     pub last_failure: Option<Timestamp>,
     /// Newest success reported by any node.
     pub last_success: Option<Timestamp>,
-    /// Epoch at which it last closed, by probes or by an operator. Nodes forget earlier calls then, and start slowly.
+    /// Epoch at which it last closed, by probes or by an operator. Nodes forget earlier calls then, and start
+    /// slowly.
     pub closed_epoch: u64,
     /// The last transitions, newest last.
     pub transitions: Vector<Transition>,
@@ -219,8 +222,8 @@ impl Record {
         }
     }
 
-    /// When the leader must propose an `Advance` unless something else comes first: to count votes, or to end a lease or a
-    /// mode. `None` for an idle breaker, which costs no log entries.
+    /// When the leader must propose an `Advance` unless something else comes first: to count votes, or to end
+    /// a lease or a mode. `None` for an idle breaker, which costs no log entries.
     #[must_use]
     pub fn due_at(&self) -> Option<Timestamp> {
         let own = match &self.phase {
@@ -240,7 +243,8 @@ impl Record {
         }
     }
 
-    /// Whether the current state follows from an operator's override: since then, neither the nodes nor time have changed it.
+    /// Whether the current state follows from an operator's override: since then, neither the nodes nor time
+    /// have changed it.
     #[must_use]
     pub fn is_overridden(&self) -> bool {
         let sets_state = |why: &TransitionReason| {

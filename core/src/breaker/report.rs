@@ -8,8 +8,8 @@ use super::{Cause, Closed, Config, Counts, LocalBreaker, Mode, Phase, Record, Vo
 use crate::id::{NodeId, ServiceName};
 use crate::time::Timestamp;
 
-/// For or against opening. `T` is an age in milliseconds in a report, since nodes' clocks may differ, and a moment in a
-/// vote.
+/// For or against opening. `T` is an age in milliseconds in a report, since nodes' clocks may differ, and a
+/// moment in a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum BreakerVote<T> {
     /// The target is unhealthy.
@@ -58,13 +58,13 @@ pub enum NextReport {
 
 /// Shortest time between two reports on one service.
 const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// An objection is held back until this long before the votes are counted. By then, a node that is about to see the same
-/// failures has seen them and reports them instead.
+/// An objection is held back until this long before the votes are counted. By then, a node that is about to
+/// see the same failures has seen them and reports them instead.
 const OBJECTION_LEAD_TIME: Duration = Duration::from_millis(125);
 
 impl LocalBreaker {
-    /// The next report of this node about `service`, if it would change the record. The record shows which reports have arrived,
-    /// so none is repeated, and a lost one is sent again.
+    /// The next report of this node about `service`, if it would change the record. The record shows which
+    /// reports have arrived, so none is repeated, and a lost one is sent again.
     #[must_use]
     pub fn report(
         &self,
@@ -87,7 +87,8 @@ impl LocalBreaker {
         let has_objected =
             self.objected_to.is_some() && self.objected_to == self.failure_report.map(|reported| reported.at);
         let objects = matches!(verdict, BreakerVote::Healthy { .. }) && !closed.has_failure_report_from(me);
-        // An objection answers a failure report and would be too late a second later, so each failure report gets one at once.
+        // An objection answers a failure report and would be too late a second later, so each failure report
+        // gets one at once.
         let spaced = self.reported_at.filter(|_| !objects || has_objected);
         let soonest = spaced.map_or(not_before, |last| not_before.max(last.plus(MIN_REPORT_INTERVAL)));
         if soonest > now {
@@ -136,15 +137,16 @@ impl LocalBreaker {
             let withdrawal = (BreakerVote::Healthy { success: success.map(age) }, now);
             return if has_reported { Some(withdrawal) } else { objection() };
         };
-        // In a burst of bad messages, the node that has just had a success is usually confirming its next verdict already.
+        // In a burst of bad messages, the node that has just had a success is usually confirming its next
+        // verdict already.
         if self.confirm_until > Some(now)
             && let Some(objection) = objection()
         {
             return Some(objection);
         }
 
-        // Repeat a lapsed failure report only for recent failures: others may have had successes in the meantime, and their votes
-        // lapse too.
+        // Repeat a lapsed failure report only for recent failures: others may have had successes in the
+        // meantime, and their votes lapse too.
         let is_fresh = self.window.last_failure().is_some_and(|seen| now.since(seen) <= config.window());
         let vote = BreakerVote::Unhealthy { cause, since: age(unhealthy.since) };
         (!has_reported && is_fresh).then(|| (vote, self.confirm_until.unwrap_or(now)))
@@ -190,8 +192,8 @@ fn is_mode_expired(record: &Record, now: Timestamp) -> bool {
 }
 
 impl Closed {
-    /// The failure reports that have not lapsed: the latest time at which their failures began, and whether `counts` contradict
-    /// all their causes. `None` if there are no such votes.
+    /// The failure reports that have not lapsed: the latest time at which their failures began, and whether
+    /// `counts` contradict all their causes. `None` if there are no such votes.
     pub(super) fn failure_reports(
         &self,
         counts: &Counts,

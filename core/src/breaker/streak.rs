@@ -1,4 +1,5 @@
-//! Tells a message that keeps failing from a service that does, by the messages that have failed since the last success.
+//! Tells a message that keeps failing from a service that does, by the messages that have failed since the
+//! last success.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,8 +11,8 @@ use crate::time::Timestamp;
 
 /// Most subjects that a streak remembers: the highest `failure_threshold`.
 const MAX_SUBJECTS: usize = 1_000;
-/// For how many timeouts a silent target may still be working off the calls that have timed out. Less than three, so that its
-/// breaker is open by then.
+/// For how many timeouts a silent target may still be working off the calls that have timed out. Less than
+/// three, so that its breaker is open by then.
 const OVERLOAD_TIMEOUTS: f64 = 2.8;
 
 /// What a call was about: a message, or a transaction.

@@ -146,13 +146,14 @@ pub struct Context<'a> {
     pub delivery_timeout: Duration,
     /// The cluster's default settings.
     pub defaults: &'a Config,
-    /// Whether one objection outweighs any number of failure reports that rest on ambiguous failures alone. Versions before 0.3
-    /// count them like all others.
+    /// Whether one objection outweighs any number of failure reports that rest on ambiguous failures alone.
+    /// Versions before 0.3 count them like all others.
     pub discounts_ambiguous: bool,
 }
 
-/// How long a breaker stays open after it has opened `trips` times: doubled each time up to the maximum, plus up to 20 % of
-/// jitter. The jitter depends on service and epoch, so that targets that failed together do not all come back together.
+/// How long a breaker stays open after it has opened `trips` times: doubled each time up to the maximum, plus
+/// up to 20 % of jitter. The jitter depends on service and epoch, so that targets that failed together do not
+/// all come back together.
 #[must_use]
 pub fn open_duration(service: &ServiceName, epoch: u64, trips: u32, config: &Config) -> Duration {
     let delay = Backoff::new(config.reset_timeout(), config.max_open()).delay(trips.saturating_sub(1));
@@ -170,8 +171,8 @@ impl Vote {
 }
 
 impl Record {
-    /// Refuses a command that was decided at another epoch. Changes nothing. A node that does not know the record yet sends
-    /// 0, which fits a record without transitions.
+    /// Refuses a command that was decided at another epoch. Changes nothing. A node that does not know the
+    /// record yet sends 0, which fits a record without transitions.
     pub(super) fn check_epoch(&self, epoch: u64) -> Result<(), Refused> {
         if self.epoch == epoch || (epoch == 0 && self.transitions.is_empty()) {
             return Ok(());
@@ -204,8 +205,8 @@ impl Record {
         }
     }
 
-    /// Opens for a time that grows with `trip_count`, which the caller increments first. A wait that the target asked for can
-    /// only make it longer, up to the maximum.
+    /// Opens for a time that grows with `trip_count`, which the caller increments first. A wait that the
+    /// target asked for can only make it longer, up to the maximum.
     pub(super) fn open(
         &mut self,
         cx: &Context<'_>,

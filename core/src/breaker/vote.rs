@@ -11,7 +11,8 @@ use crate::time::Timestamp;
 
 /// How long other nodes may object to a failure report.
 const OBJECTION_WINDOW: Duration = Duration::from_millis(250);
-/// The longest that votes are gathered: each further failure report allows time for objections, up to this limit.
+/// The longest that votes are gathered: each further failure report allows time for objections, up to this
+/// limit.
 const MAX_VOTING_WINDOW: Duration = Duration::from_millis(500);
 
 impl Vote {
@@ -26,8 +27,8 @@ impl Record {
     /// Takes a node's report. Returns whether it changed anything: a repeated report does not.
     ///
     /// # Errors
-    /// [`Refused`] if it was made at another epoch, if votes do not count at the moment, or if its own numbers do not support
-    /// it. A refused report applies only the changes that depend on time.
+    /// [`Refused`] if it was made at another epoch, if votes do not count at the moment, or if its own
+    /// numbers do not support it. A refused report applies only the changes that depend on time.
     pub fn report(&mut self, cx: &Context<'_>, node: NodeId, report: &Report) -> Result<bool, Refused> {
         self.check_epoch(report.epoch)?;
         self.tick(cx);
@@ -61,8 +62,8 @@ impl Record {
         Ok(true)
     }
 
-    /// Applies everything that is due, when the leader's timer fires. Returns whether anything changed; at another epoch nothing
-    /// does.
+    /// Applies everything that is due, when the leader's timer fires. Returns whether anything changed; at
+    /// another epoch nothing does.
     pub fn advance(&mut self, cx: &Context<'_>, epoch: u64) -> bool {
         if self.check_epoch(epoch).is_err() || self.due_at().is_none_or(|due| due > cx.clock) {
             return false;
@@ -96,7 +97,8 @@ impl Record {
         }
     }
 
-    /// Whether bad messages can explain every failure report. A success on any node then shows that the service works.
+    /// Whether bad messages can explain every failure report. A success on any node then shows that the
+    /// service works.
     fn yields_to_one_objection(&self, cx: &Context<'_>) -> bool {
         let Phase::Closed(closed) = &self.phase else { return false };
         let is_ambiguous = |vote: &Vote| match vote.verdict {
@@ -106,8 +108,8 @@ impl Record {
         cx.discounts_ambiguous && closed.votes.values().all(is_ambiguous)
     }
 
-    /// Counts the votes. The breaker opens if more votes are for opening than against; otherwise only the nodes that reported
-    /// failures stop sending.
+    /// Counts the votes. The breaker opens if more votes are for opening than against; otherwise only the
+    /// nodes that reported failures stop sending.
     fn decide(&mut self, cx: &Context<'_>) {
         let yields = self.yields_to_one_objection(cx);
         let config = self.settings(cx.defaults);
@@ -146,8 +148,8 @@ impl Record {
 }
 
 impl Closed {
-    /// Takes a vote against opening. It withdraws the node's earlier failure report. While votes are being gathered, it also
-    /// counts as an objection if it is fresher than the failures they rest on.
+    /// Takes a vote against opening. It withdraws the node's earlier failure report. While votes are being
+    /// gathered, it also counts as an objection if it is fresher than the failures they rest on.
     fn record_objection(
         &mut self,
         node: NodeId,
@@ -188,8 +190,8 @@ impl Closed {
         fresh.filter(|vote| self.is_objection(vote, config, now)).count()
     }
 
-    /// Whether the vote rests on a success within its window that is no older than the failures that others saw, and its counts
-    /// contradict those failures.
+    /// Whether the vote rests on a success within its window that is no older than the failures that others
+    /// saw, and its counts contradict those failures.
     fn is_objection(&self, vote: &Vote, config: &Config, now: Timestamp) -> bool {
         let BreakerVote::Healthy { success: Some(saw) } = vote.verdict else { return false };
         let failure_reports = self.failure_reports(&vote.counts, config, |vote| vote.is_expired(config, now));

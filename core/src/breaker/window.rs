@@ -1,5 +1,5 @@
-//! What a node learns from its calls to one target: counts in ten buckets for the window, facts that reach back further, and the
-//! verdict.
+//! What a node learns from its calls to one target: counts in ten buckets for the window, facts that reach
+//! back further, and the verdict.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ struct Bucket {
     slow: u32,
 }
 
-/// A ring of buckets. Its cost does not depend on traffic. A call counts for 90 to 100 % of the window's length.
+/// A ring of buckets. Its cost does not depend on traffic. A call counts for 90 to 100 % of the window's
+/// length.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Window {
     buckets: [Bucket; BUCKETS],
@@ -70,7 +71,8 @@ impl Window {
         self.sum(config, now, |bucket| bucket.failures)
     }
 
-    /// The same for display: its `failures` are all calls that did not succeed, whether or not they count towards a verdict.
+    /// The same for display: its `failures` are all calls that did not succeed, whether or not they count
+    /// towards a verdict.
     #[must_use]
     pub fn summary(&self, config: &Config, now: Timestamp) -> WindowSnapshot {
         self.sum(config, now, |bucket| bucket.unsuccessful)
@@ -123,8 +125,8 @@ impl Window {
         usize::try_from(number.rem_euclid(BUCKETS as i64)).ok().and_then(|at| self.buckets.get_mut(at))
     }
 
-    /// Empties the buckets whose time has passed. If the clock was set back, calls still count in the newest bucket. If the
-    /// window's length has changed, all counted calls are treated as if they had ended now.
+    /// Empties the buckets whose time has passed. If the clock was set back, calls still count in the newest
+    /// bucket. If the window's length has changed, all counted calls are treated as if they had ended now.
     fn rotate(&mut self, config: &Config, now: Timestamp) {
         let width = i64::from(config.window_s.max(1)) * 100;
         let number = now.as_millis().div_euclid(width);
@@ -163,8 +165,8 @@ pub struct CallSample {
 }
 
 impl CallSample {
-    /// A call whose answer asked for a pause of `asked`. The pause counts only if the target throttles, and only up to
-    /// [`RetryPolicy::max_retry_after`].
+    /// A call whose answer asked for a pause of `asked`. The pause counts only if the target throttles, and
+    /// only up to [`RetryPolicy::max_retry_after`].
     #[must_use]
     pub fn new(
         evidence: Evidence,
@@ -236,14 +238,15 @@ impl Cause {
         None
     }
 
-    /// Whether a verdict of this cause rests on ambiguous failures alone, so that bad messages can explain it.
+    /// Whether a verdict of this cause rests on ambiguous failures alone, so that bad messages can explain
+    /// it.
     #[must_use]
     pub fn is_ambiguous(self, counts: &Counts) -> bool {
         self == Self::Consecutive && counts.failures == 0
     }
 
-    /// Whether counts with a fresh success contradict a verdict of this cause. One success ends a streak, but says nothing
-    /// about a rate: that takes a third of `min_calls`, with both rates below their limits.
+    /// Whether counts with a fresh success contradict a verdict of this cause. One success ends a streak, but
+    /// says nothing about a rate: that takes a third of `min_calls`, with both rates below their limits.
     #[must_use]
     pub fn is_contradicted(self, counts: &Counts, config: &Config) -> bool {
         if Self::from_counts(counts, config).is_some() {

@@ -1,9 +1,11 @@
-//! The latency of a service without a queue, and what a round's latency says about the queue. Times are in seconds.
+//! The latency of a service without a queue, and what a round's latency says about the queue. Times are in
+//! seconds.
 
 use super::Bounds;
 use super::round::Measurement;
 
-/// Delays up to this are as likely to come from the node or the network as from the service, so they are always allowed.
+/// Delays up to this are as likely to come from the node or the network as from the service, so they are
+/// always allowed.
 pub(super) const NOISE: f64 = 0.05;
 /// A delay of this many baselines is excessive.
 const EXCESSIVE_RATIO: f64 = 3.0;
@@ -21,7 +23,8 @@ pub(super) enum Queue {
     Excessive,
 }
 
-/// The mean latency of calls that do not wait. It rises only by a measurement at a low load, or it would follow the queue.
+/// The mean latency of calls that do not wait. It rises only by a measurement at a low load, or it would
+/// follow the queue.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Baseline {
     latency: Option<f64>,
@@ -35,13 +38,15 @@ impl Baseline {
         self.latency = Some(measured.upper_mean());
     }
 
-    /// Takes any round, if it was quicker than chance explains. `variation` is the coefficient of variation of the latencies.
+    /// Takes any round, if it was quicker than chance explains. `variation` is the coefficient of variation
+    /// of the latencies.
     pub(super) fn lower(&mut self, measured: Measurement, variation: f64) {
         let upper_bound = measured.latency * (1.0 + 2.0 * variation / measured.count.sqrt());
         self.latency = Some(self.latency.map_or(measured.latency, |latency| latency.min(upper_bound)));
     }
 
-    /// Takes the result of a drain. Other nodes may take part in only every second periodic one, so the lower of two counts.
+    /// Takes the result of a drain. Other nodes may take part in only every second periodic one, so the lower
+    /// of two counts.
     pub(super) fn record_drain(&mut self, drained: f64, is_periodic: bool) {
         let previous = self.last_drained.replace(drained).filter(|_| is_periodic);
         self.latency = Some(previous.map_or(drained, |previous| previous.min(drained)));

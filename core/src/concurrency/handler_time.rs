@@ -1,8 +1,10 @@
-//! Tells whether the calls of other nodes can explain a 503: they may occupy all workers of a healthy service.
+//! Tells whether the calls of other nodes can explain a 503: they may occupy all workers of a healthy
+//! service.
 
 use std::time::Duration;
 
-/// A handler that is quicker than this leaves its worker free for most of the time, because a node needs as long for a claim.
+/// A handler that is quicker than this leaves its worker free for most of the time, because a node needs as
+/// long for a claim.
 const QUICK_HANDLER: Duration = Duration::from_millis(10);
 
 /// For how long a call occupies a worker of a service, as far as this node has seen.
@@ -10,7 +12,8 @@ const QUICK_HANDLER: Duration = Duration::from_millis(10);
 pub struct HandlerTime(Option<Duration>);
 
 impl HandlerTime {
-    /// Takes the latency of a success. The estimate at most doubles with each, because a pause of the node only ever adds time.
+    /// Takes the latency of a success. The estimate at most doubles with each, because a pause of the node
+    /// only ever adds time.
     pub fn record(&mut self, latency: Duration) {
         self.0 = Some(self.0.map_or(latency, |time| latency.min((time * 2).max(QUICK_HANDLER / 2))));
     }

@@ -7,8 +7,8 @@ use super::round::{Measurement, Round};
 use super::{Bounds, LoadSignal};
 use crate::time::Timestamp;
 
-/// The first limit of a service, for all nodes together. A single worker that needs nearly half the timeout for a call works
-/// these off before its silence would open the breaker.
+/// The first limit of a service, for all nodes together. A single worker that needs nearly half the timeout
+/// for a call works these off before its silence would open the breaker.
 const INITIAL_LIMIT: u16 = 4;
 /// Up to this many calls, and up to half the limit, are taken to form no queue.
 const QUIET_LOAD: f64 = 9.0;
@@ -24,7 +24,8 @@ const DRAIN_INTERVAL: f64 = 48.0;
 const DECAY: f64 = 0.95;
 /// A smaller sample may have missed the slow calls.
 const LARGE_SAMPLE: f64 = 50.0;
-/// After rejections, the limit first grows by this part in a round, and then by twice as much in each further round.
+/// After rejections, the limit first grows by this part in a round, and then by twice as much in each further
+/// round.
 const GROWTH_AFTER_REJECTION: f64 = 1.0 / 256.0;
 /// Each throttled call pauses the service, so the limit does not grow for this long after one.
 const THROTTLE_HOLD: Duration = Duration::from_secs(30);
@@ -63,7 +64,8 @@ pub struct Limiter {
     last: Option<Measurement>,
     baseline: Baseline,
     is_in_slow_start: bool,
-    /// After timeouts: half of the load that had them. Up to here, slow start doubles even close to the timeout.
+    /// After timeouts: half of the load that had them. Up to here, slow start doubles even close to the
+    /// timeout.
     recovery_limit: f64,
     /// Whether the service may still be working on calls that have timed out.
     has_abandoned_calls: bool,
@@ -172,14 +174,16 @@ impl Limiter {
         self.begin_round(limit.into());
     }
 
-    /// Begins a call. `load` is how much of the limit is in use, including this call and those that are being prepared.
+    /// Begins a call. `load` is how much of the limit is in use, including this call and those that are being
+    /// prepared.
     pub fn begin(&mut self, load: u16, now: Timestamp) -> Ticket {
         let load = load.clamp(1, self.limit());
         if load > self.limit() / 4 {
             self.needed_at = Some(now);
         }
 
-        // A burst gets a round of its own: a mean of its calls and the quiet ones before would describe neither.
+        // A burst gets a round of its own: a mean of its calls and the quiet ones before would describe
+        // neither.
         if self.is_quiet(self.round.load) && !self.is_quiet(load) && self.round.measurement().is_some() {
             self.begin_round(self.limit);
         }
@@ -216,20 +220,22 @@ impl Limiter {
 
     fn on_timeout(&mut self, ticket: Ticket) {
         if ticket.sequence > self.newest_completed {
-            // No later call has completed, so the cause is a queue and not the message. The service still works on the calls that
-            // have timed out, and new ones would only wait behind them.
+            // No later call has completed, so the cause is a queue and not the message. The service still
+            // works on the calls that have timed out, and new ones would only wait behind them.
             let half = f64::from(ticket.load.div_ceil(2));
             self.recovery_limit = if self.limit() == 1 { self.recovery_limit.max(half) } else { half };
             self.has_abandoned_calls = true;
             self.restart(1);
         } else if self.peak_latency > Some(self.bounds.timeout / 2) {
-            // Others come close to the timeout, too. They may wait in a queue that most calls bypass, which the mean hides.
+            // Others come close to the timeout, too. They may wait in a queue that most calls bypass, which
+            // the mean hides.
             self.set_limit(self.limit - 1.0);
             self.slow_growth();
         }
     }
 
-    /// Does not wait for the end of the round: calls that fail at once would run through the backlog meanwhile.
+    /// Does not wait for the end of the round: calls that fail at once would run through the backlog
+    /// meanwhile.
     fn on_failed(&mut self, ticket: Ticket) {
         self.round.failed += u32::from(ticket.round == self.round.number);
         if self.round.has_many_failures() {
@@ -326,7 +332,8 @@ impl Limiter {
                 self.grow(measured, now);
             }
             Queue::Full if !self.is_in_slow_start => self.begin_round(self.limit),
-            // Either the service has too many calls, or its handlers have become slower. Only a drain tells which.
+            // Either the service has too many calls, or its handlers have become slower. Only a drain tells
+            // which.
             Queue::Full | Queue::Excessive => self.begin_drain(measured, false),
         }
     }
@@ -337,8 +344,8 @@ impl Limiter {
             return self.begin_round(self.limit);
         }
 
-        // If the service is at its capacity already, its latency grows with the limit, and must stay below the timeout. But
-        // handlers that always take nearly that long must not stop the growth.
+        // If the service is at its capacity already, its latency grows with the limit, and must stay below
+        // the timeout. But handlers that always take nearly that long must not stop the growth.
         let peak = self.peak_latency.filter(|_| measured.count < LARGE_SAMPLE).unwrap_or_default();
         let slow_call = peak.as_secs_f64().max(measured.high_latency());
         let smallest = if self.is_recovering() {
@@ -377,8 +384,8 @@ impl Limiter {
         let drained = measured.upper_mean().min(previous.upper_mean());
         self.baseline.record_drain(drained, drain.is_periodic);
 
-        // If the latency has not fallen at all, the handlers have become slower, and need more calls for the same throughput.
-        // But one of several nodes may have too small a share to see a fall.
+        // If the latency has not fallen at all, the handlers have become slower, and need more calls for the
+        // same throughput. But one of several nodes may have too small a share to see a fall.
         let had_no_queue = measured.lower_mean() > NO_QUEUE * drain.before.latency && measured.load > 1.0;
         self.is_in_slow_start =
             had_no_queue && !drain.is_periodic && (self.is_in_slow_start || self.bounds.nodes <= 1);
@@ -415,8 +422,9 @@ impl Limiter {
     }
 }
 
-/// When the next periodic drain begins. A node that drains alone would take the queue of the others for the service's own latency.
-/// So the time is a multiple of a power of two, on which nodes with similar latencies agree without exchanging anything.
+/// When the next periodic drain begins. A node that drains alone would take the queue of the others for the
+/// service's own latency. So the time is a multiple of a power of two, on which nodes with similar latencies
+/// agree without exchanging anything.
 fn next_drain(latency: f64, now: Timestamp) -> Timestamp {
     let period_ms = ((DRAIN_INTERVAL * (latency + NOISE) * 1e3) as u64).next_power_of_two();
     let now_ms = now.as_millis().unsigned_abs();

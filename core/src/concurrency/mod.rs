@@ -1,16 +1,20 @@
-//! Adaptive concurrency: how many calls at a time a node makes to a service. Pure: the caller passes the time.
+//! Adaptive concurrency: how many calls at a time a node makes to a service. Pure: the caller passes the
+//! time.
 //!
-//! The algorithm follows the model of BBR congestion control, with calls for packets, and without pacing. A service is fully used
-//! when the calls in flight are its throughput times its *baseline*, the latency without a queue. More calls only wait.
+//! The algorithm follows the model of BBR congestion control, with calls for packets, and without pacing. A
+//! service is fully used when the calls in flight are its throughput times its *baseline*, the latency
+//! without a queue. More calls only wait.
 //!
 //! - **Slow start** (BBR's Startup) doubles the limit in each round, for as long as the throughput follows.
-//! - A **drain** (Drain and ProbeRTT) lowers the limit until the latency stops falling, and so measures the baseline. It ends slow
-//!   start, follows a sharp rise in latency, and recurs while calls queue.
+//! - A **drain** (Drain and ProbeRTT) lowers the limit until the latency stops falling, and so measures the
+//!   baseline. It ends slow start, follows a sharp rise in latency, and recurs while calls queue.
 //! - In between (ProbeBW), the limit grows in increasing steps until the queue has its allowed length.
-//! - Rejections, timeouts and errors are what loss is to BBR: they lower the limit only if they are more than stray ones.
+//! - Rejections, timeouts and errors are what loss is to BBR: they lower the limit only if they are more than
+//!   stray ones.
 //!
-//! Unlike packets, calls differ in their own duration. So the baseline is a mean and not a minimum, and each comparison allows for
-//! the error of its sample. The simulation in `tests/program/concurrency` shows the effect of a change to any constant.
+//! Unlike packets, calls differ in their own duration. So the baseline is a mean and not a minimum, and each
+//! comparison allows for the error of its sample. The simulation in `tests/program/concurrency` shows the
+//! effect of a change to any constant.
 
 mod baseline;
 mod handler_time;
@@ -39,8 +43,8 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// For which part of the baseline calls may wait. A node's baseline can include the queue of the others, so the more nodes
-    /// there are, the less each may add.
+    /// For which part of the baseline calls may wait. A node's baseline can include the queue of the others,
+    /// so the more nodes there are, the less each may add.
     fn queue_ratio(self) -> f64 {
         (0.3 / f64::from(self.nodes.max(1))).max(0.1)
     }
@@ -78,7 +82,8 @@ impl LoadSignal {
     }
 }
 
-/// The limit that keeps due messages of a service waiting. If nodes differ, the last one in this order is shown.
+/// The limit that keeps due messages of a service waiting. If nodes differ, the last one in this order is
+/// shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Bottleneck {

@@ -46,14 +46,16 @@ impl Measurement {
         self.latency + 2.0 * self.deviation
     }
 
-    /// Whether the load is clearly higher than in `previous`, and the throughput has nearly kept pace with it.
+    /// Whether the load is clearly higher than in `previous`, and the throughput has nearly kept pace with
+    /// it.
     pub(super) fn has_scaled_from(&self, previous: Self) -> bool {
         let growth = self.load / previous.load;
         growth >= 1.2 && self.lower_mean() < previous.latency * growth.min(2.0).powf(0.25)
     }
 }
 
-/// The calls of one round. The sample is chosen by when calls begin: those that end first would be the quick ones.
+/// The calls of one round. The sample is chosen by when calls begin: those that end first would be the quick
+/// ones.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Round {
     pub(super) number: u64,

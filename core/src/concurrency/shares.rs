@@ -18,7 +18,8 @@ impl Shares {
         (capacity * 3 / 4).max(1)
     }
 
-    /// What each service has to itself, so that services that hang cannot shut it out: an equal part of a quarter.
+    /// What each service has to itself, so that services that hang cannot shut it out: an equal part of a
+    /// quarter.
     #[must_use]
     pub fn reserve(self) -> u64 {
         (self.capacity / 4 / self.services.max(1)).max(1)
@@ -35,7 +36,8 @@ impl Shares {
         let reserves = reserve.saturating_mul(services).min(capacity / 2);
         let unreserved = left.saturating_sub(reserves);
 
-        // A slow service would end up with all the rest. So beyond a quarter, it leaves room for the other busy ones to grow.
+        // A slow service would end up with all the rest. So beyond a quarter, it leaves room for the other
+        // busy ones to grow.
         let for_others = used.saturating_sub(held).min(capacity / 16);
         let borrowed =
             unreserved.saturating_sub(for_others).max(unreserved.min(quarter.saturating_sub(held)));

@@ -1,4 +1,5 @@
-//! Commands about access rules and revocations. Rules have a table of their own, so that they outlive a registration.
+//! Commands about access rules and revocations. Rules have a table of their own, so that they outlive a
+//! registration.
 
 use std::sync::Arc;
 
@@ -43,7 +44,8 @@ pub enum AccessCommand {
 }
 
 impl State {
-    /// `None` if the message may be sent again. While the subscription of a copy lasts, its topic's rule decides.
+    /// `None` if the message may be sent again. While the subscription of a copy lasts, its topic's rule
+    /// decides.
     #[must_use]
     pub fn resend_denial(&self, original: &Message) -> Option<Denial> {
         let Message { sender, target, message_type, .. } = original;

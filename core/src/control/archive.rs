@@ -22,9 +22,9 @@ pub struct ArchiveRow {
 }
 
 impl ArchiveRow {
-    /// The rows of a transaction, which must be written together; none if it has not ended. The first holds all of it. If it was
-    /// begun with an idempotency key, a second row leads from the key to the first. It is a transaction, too, so that earlier
-    /// versions can read it, but without the parts that can be large.
+    /// The rows of a transaction, which must be written together; none if it has not ended. The first holds
+    /// all of it. If it was begun with an idempotency key, a second row leads from the key to the first. It
+    /// is a transaction, too, so that earlier versions can read it, but without the parts that can be large.
     #[must_use]
     pub fn for_transaction(transaction: &Transaction) -> Vec<Self> {
         let Some(ended_at) = transaction.ended_at() else { return Vec::new() };
@@ -80,9 +80,9 @@ impl ArchiveRow {
         Self::key_id(&["saga", owner, key])
     }
 
-    /// The id of a second row. It is a UUIDv5, so it is never the id of a transaction or a saga. The hash is a strong one, because
-    /// callers choose their keys: nobody may find one that leads to the id of another caller's key. Archives hold these ids, so
-    /// never change how they are made.
+    /// The id of a second row. It is a UUIDv5, so it is never the id of a transaction or a saga. The hash is
+    /// a strong one, because callers choose their keys: nobody may find one that leads to the id of another
+    /// caller's key. Archives hold these ids, so never change how they are made.
     pub(crate) fn key_id(parts: &[&str]) -> Uuid {
         Builder::from_sha1_bytes(hash_parts(parts)).into_uuid()
     }

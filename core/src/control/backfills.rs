@@ -1,4 +1,5 @@
-//! The [backfills](crate::topic::Backfill) in the control state: their start, their phases, and the end of their subscriptions.
+//! The [backfills](crate::topic::Backfill) in the control state: their start, their phases, and the end of
+//! their subscriptions.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ impl State {
         self.backfill(topic, subscriber).is_some_and(|backfill| backfill.phase == BackfillPhase::Holding)
     }
 
-    /// Whether the last backfill had these filters, and reaches as far back. Each replica of a service asks at each start.
+    /// Whether the last backfill had these filters, and reaches as far back. Each replica of a service asks
+    /// at each start.
     #[must_use]
     pub fn is_repeated_backfill(
         &self,
@@ -126,7 +128,8 @@ pub(super) fn abandon(state: &mut State, topic: &ServiceName, service: &ServiceN
     }
 }
 
-/// Stores a backfill, or removes one that has neither a subscription nor held copies. The table holds no empty entry.
+/// Stores a backfill, or removes one that has neither a subscription nor held copies. The table holds no
+/// empty entry.
 fn put(state: &mut State, topic: &ServiceName, service: &ServiceName, backfill: Backfill) {
     let is_needed = backfill.phase != BackfillPhase::Done || state.subscription(topic, service).is_some();
     let subscribers = state.backfills.entry(topic.clone()).or_default();

@@ -18,23 +18,25 @@ pub enum BreakerChange {
     },
     /// Closes the breaker, in mode auto, with all counters zero.
     Reset,
-    /// Sets its own settings; with `None`, those that it registered with, or the cluster's defaults, apply again.
+    /// Sets its own settings; with `None`, those that it registered with, or the cluster's defaults, apply
+    /// again.
     Configure(Option<Config>),
 }
 
-/// A command about breakers. Verdicts and probes carry the epoch of the record they were made on, and have no effect at
-/// another one.
+/// A command about breakers. Verdicts and probes carry the epoch of the record they were made on, and have no
+/// effect at another one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BreakerCommand {
-    /// A node's changed verdicts on many targets at once; at most 10,000. Replies with `Changed`: how many of them changed
-    /// something. A verdict at another epoch does not.
+    /// A node's changed verdicts on many targets at once; at most 10,000. Replies with `Changed`: how many of
+    /// them changed something. A verdict at another epoch does not.
     Reports {
         /// The reporting node: a member.
         node: NodeId,
         /// Its reports.
         reports: Vec<Report>,
     },
-    /// Breakers that are due by the leader's timer, each at its epoch; at most 10,000. Replies with `Changed`.
+    /// Breakers that are due by the leader's timer, each at its epoch; at most 10,000. Replies with
+    /// `Changed`.
     Advance(Vec<(ServiceName, u64)>),
     /// A node that holds a due message asks for the probe. Replies with `Breaker`.
     RequestProbe {

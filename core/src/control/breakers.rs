@@ -26,8 +26,8 @@ fn check_count(count: usize) -> Result<(), Refusal> {
     Err(invalid(FieldError::invalid("/breakers", format!("must have at most {MAX_BATCH_SIZE} entries"))))
 }
 
-/// Changes one record and stores the result, even if `change` refuses, since time alone may have changed the record. A
-/// service without a record gets one only if something changed.
+/// Changes one record and stores the result, even if `change` refuses, since time alone may have changed the
+/// record. A service without a record gets one only if something changed.
 fn update_record<T>(
     state: &mut State,
     service: &ServiceName,
@@ -145,7 +145,8 @@ fn apply_override(
     Ok(CachedReply::Breaker(service.clone()))
 }
 
-/// `Defaults`, for all services without settings of their own. Nodes judge by them from now on; earlier decisions remain.
+/// `Defaults`, for all services without settings of their own. Nodes judge by them from now on; earlier
+/// decisions remain.
 fn set_defaults(state: &mut State, config: &Config) -> Result<CachedReply, Refusal> {
     if let Some(error) = config.check().into_iter().next() {
         return Err(invalid(error));
@@ -170,7 +171,8 @@ pub(super) fn remove_votes(state: &mut State, node: NodeId) {
     }
 }
 
-/// Allows the next probe because the service looks healthy. Versions before 0.2 leave no time between two probes.
+/// Allows the next probe because the service looks healthy. Versions before 0.2 leave no time between two
+/// probes.
 pub(super) fn expedite_probe(state: &mut State, service: &ServiceName) {
     let clock: Timestamp = state.clock;
     let spacing = if state.formats < Formats::V0_2 { Duration::ZERO } else { MIN_PROBE_INTERVAL };

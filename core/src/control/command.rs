@@ -33,8 +33,8 @@ pub struct Registration {
     pub retry: RetryPolicy,
     /// Health check.
     pub health_check: HealthCheck,
-    /// The path that it takes part in transactions under: `/prepare`, `/commit`, `/abort` and `/status` are appended to it.
-    /// `/transactions` if `None`.
+    /// The path that it takes part in transactions under: `/prepare`, `/commit`, `/abort` and `/status` are
+    /// appended to it. `/transactions` if `None`.
     pub transactions_path: Option<Arc<str>>,
     /// Settings of its breaker, unless an operator has set others. The cluster's defaults if `None`.
     pub breaker: Option<breaker::Config>,
@@ -48,7 +48,8 @@ pub struct Registration {
     pub label: Option<Arc<str>>,
     /// The first signing secret of a new service. An existing service keeps its own.
     pub fresh_secret: Arc<str>,
-    /// Whether the caller chose `fresh_secret`, not the node. It must then be a valid secret of an existing service.
+    /// Whether the caller chose `fresh_secret`, not the node. It must then be a valid secret of an existing
+    /// service.
     pub is_own_secret: bool,
     /// Whether a new topic refuses the messages that were accepted for a service of its name.
     pub publications_only: bool,
@@ -57,8 +58,8 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// As `if_revision`: register only a new service. Until the cluster writes the formats of version 0.2, every such
-    /// registration is refused.
+    /// As `if_revision`: register only a new service. Until the cluster writes the formats of version 0.2,
+    /// every such registration is refused.
     pub const NEW: u64 = 0;
 
     /// A service without instances, with the default settings.
@@ -84,7 +85,8 @@ impl Registration {
         }
     }
 
-    /// The newest formats that a field needs, with its JSON pointer; `None` if the first formats hold all fields.
+    /// The newest formats that a field needs, with its JSON pointer; `None` if the first formats hold all
+    /// fields.
     #[must_use]
     pub fn required_formats(&self) -> Option<(Formats, &'static str)> {
         const MAX_HEADER_VALUE_V0_4: usize = 1_024;
@@ -162,7 +164,8 @@ pub struct Gone {
     pub instance: InstanceId,
     /// The URL that was called. No effect if the instance has moved since.
     pub url: Arc<str>,
-    /// When the service had last changed, as the caller knew it. No effect if it has changed or was resumed since.
+    /// When the service had last changed, as the caller knew it. No effect if it has changed or was resumed
+    /// since.
     pub as_of: Timestamp,
 }
 
@@ -216,18 +219,20 @@ impl ServiceChange {
     }
 }
 
-/// A command of the control group. `apply` checks every field again, and replies to a bad command with [`super::Reply::Refused`].
+/// A command of the control group. `apply` checks every field again, and replies to a bad command with
+/// [`super::Reply::Refused`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Initialises the cluster: its first entry, which gives it an id. Has no effect if it has one. Replies with `Cluster` and
-    /// the id that the cluster then has.
+    /// Initialises the cluster: its first entry, which gives it an id. Has no effect if it has one. Replies
+    /// with `Cluster` and the id that the cluster then has.
     InitCluster {
         /// A random id.
         cluster: u128,
     },
-    /// Admits a node, or updates its addresses and version. Replies with `Admitted`. A node that sends no id gets the one that it
-    /// has under this incarnation, or a new one. An id that it sends must be that of a member (`NoNode`) with the same
-    /// incarnation (`IdentityTaken`); only the very first node of a cluster brings its own.
+    /// Admits a node, or updates its addresses and version. Replies with `Admitted`. A node that sends no id
+    /// gets the one that it has under this incarnation, or a new one. An id that it sends must be that of a
+    /// member (`NoNode`) with the same incarnation (`IdentityTaken`); only the very first node of a cluster
+    /// brings its own.
     Admit {
         /// Its id, if it knows one.
         node: Option<NodeId>,
@@ -252,17 +257,18 @@ pub enum Command {
         /// Whether it drains from now on.
         draining: bool,
     },
-    /// Registers or updates a service. Replies with `Service`. Replaces everything except the instances: it adds or updates those
-    /// that are named, and they keep their health unless their URL changes. A new or moved instance starts as passing, and so
-    /// does one that sends heartbeats. If the service has its critical instances removed after a while, registering again
-    /// restarts that time. If nothing has changed, the revision stays the same. A service that changes to the mode `pull` loses
-    /// its instances and its breaker. A mode never changes from or to `topic`.
+    /// Registers or updates a service. Replies with `Service`. Replaces everything except the instances: it
+    /// adds or updates those that are named, and they keep their health unless their URL changes. A new or
+    /// moved instance starts as passing, and so does one that sends heartbeats. If the service has its
+    /// critical instances removed after a while, registering again restarts that time. If nothing has
+    /// changed, the revision stays the same. A service that changes to the mode `pull` loses its instances
+    /// and its breaker. A mode never changes from or to `topic`.
     Register(Box<Registration>),
     /// Like `Register`, but changes only the settings of one owner. Needs [`Formats::V0_6`].
     UpdateService(Box<ServiceUpdate>),
-    /// Removes a service. Its messages wait, as for any service that is not registered. Replies with `Done`. Refused while the
-    /// service takes part in transactions that have not ended, unless forced: its branches are then stuck until it is back or an
-    /// operator resolves them.
+    /// Removes a service. Its messages wait, as for any service that is not registered. Replies with `Done`.
+    /// Refused while the service takes part in transactions that have not ended, unless forced: its branches
+    /// are then stuck until it is back or an operator resolves them.
     Deregister {
         /// The service.
         service: ServiceName,
@@ -314,13 +320,15 @@ pub enum Command {
         /// Whether it is under maintenance from now on.
         maintenance: bool,
     },
-    /// Changes the health of instances that have reached a threshold; at most 10,000 at once. Replies with `Changed`.
+    /// Changes the health of instances that have reached a threshold; at most 10,000 at once. Replies with
+    /// `Changed`.
     SetHealth(Vec<HealthChange>),
-    /// Removes instances that have been critical for longer than `deregister_after_s`; at most 10,000 at once. Replies with
-    /// `Changed`. An instance stays if its health has changed since, or if it is under maintenance. All stay while the service is
-    /// protected.
+    /// Removes instances that have been critical for longer than `deregister_after_s`; at most 10,000 at
+    /// once. Replies with `Changed`. An instance stays if its health has changed since, or if it is under
+    /// maintenance. All stay while the service is protected.
     RemoveExpired(Vec<ExpiredInstance>),
-    /// Adds a new signing secret. The old ones go on signing for 24 hours. Replies with `Service` and the secret.
+    /// Adds a new signing secret. The old ones go on signing for 24 hours. Replies with `Service` and the
+    /// secret.
     RotateSecret {
         /// The service.
         service: ServiceName,
@@ -336,8 +344,9 @@ pub enum Command {
         /// The change.
         change: ServiceChange,
     },
-    /// A change that a service asks for itself. Replies as the change does, or with `Refused(OperatorDecision)` if it would end
-    /// an operator's pause or maintenance. Needs [`Formats::V0_3`].
+    /// A change that a service asks for itself. Replies as the change does, or with
+    /// `Refused(OperatorDecision)` if it would end an operator's pause or maintenance. Needs
+    /// [`Formats::V0_3`].
     OwnChange {
         /// The service.
         service: ServiceName,
@@ -346,8 +355,8 @@ pub enum Command {
         /// The change. A pause bears the service's name, whoever it names.
         change: ServiceChange,
     },
-    /// Like `Deregister`, for a service that removes itself: operators' decisions apply again when it registers. Needs
-    /// [`Formats::V0_3`].
+    /// Like `Deregister`, for a service that removes itself: operators' decisions apply again when it
+    /// registers. Needs [`Formats::V0_3`].
     OwnDeregister {
         /// The service.
         service: ServiceName,
@@ -368,12 +377,12 @@ pub enum Command {
     Saga(SagaCommand),
     /// A command about a schedule.
     Schedule(ScheduleCommand),
-    /// Ends the restore hold of a restored cluster, which then calls targets, instances and participants. Replies with `Done`.
-    /// Without a hold, it acknowledges a data loss. Only a cluster with one of the two gets this command, and every version that
-    /// can be part of one can read it.
+    /// Ends the restore hold of a restored cluster, which then calls targets, instances and participants.
+    /// Replies with `Done`. Without a hold, it acknowledges a data loss. Only a cluster with one of the two
+    /// gets this command, and every version that can be part of one can read it.
     Resume,
-    /// Makes the cluster write these formats from now on. Replies with `Done`, or with `Refused(Invalid)` while a node runs a
-    /// version that cannot read them. Such a version could not read this command either.
+    /// Makes the cluster write these formats from now on. Replies with `Done`, or with `Refused(Invalid)`
+    /// while a node runs a version that cannot read them. Such a version could not read this command either.
     FinishUpgrade(Formats),
     /// A command about an external database.
     Database(DatabaseCommand),

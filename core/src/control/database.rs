@@ -1,8 +1,9 @@
-//! What the control state knows about an external database: the newest marker that it must have, and what it has lost.
+//! What the control state knows about an external database: the newest marker that it must have, and what it
+//! has lost.
 //!
-//! A database can go back in time, in a failover to a standby that is behind, while the control state does not. The leader writes
-//! markers to the database, each only if the one before is there, and records them here. So a database that has the newest marker
-//! has every write before it.
+//! A database can go back in time, in a failover to a standby that is behind, while the control state does
+//! not. The leader writes markers to the database, each only if the one before is there, and records them
+//! here. So a database that has the newest marker has every write before it.
 
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,8 @@ const MAX_LOST_COMMITS: usize = 10_000;
 /// A point in the history of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
-    /// An id with a random part. A leader takes a new one after each failure, so no write can stand in for one that was lost.
+    /// An id with a random part. A leader takes a new one after each failure, so no write can stand in for
+    /// one that was lost.
     pub writer: Uuid,
     /// Rises with each marker of this writer.
     pub sequence: u64,
@@ -77,7 +79,8 @@ pub enum DatabaseCommand {
         /// When the newest of the remaining markers was written.
         since: Timestamp,
     },
-    /// The database lacks messages of transactions. Rolls back those that are undecided, and reports those that have committed.
+    /// The database lacks messages of transactions. Rolls back those that are undecided, and reports those
+    /// that have committed.
     MessagesLost {
         /// Each message with its transaction.
         messages: Vec<(TransactionId, MessageId)>,
@@ -85,8 +88,8 @@ pub enum DatabaseCommand {
 }
 
 impl State {
-    /// Whether this open message of a saga is one that the database brought back by going back in time. The saga has gone on since,
-    /// so the message must not be delivered.
+    /// Whether this open message of a saga is one that the database brought back by going back in time. The
+    /// saga has gone on since, so the message must not be delivered.
     #[must_use]
     pub fn is_stale_saga_message(&self, saga: SagaId, message: MessageId) -> bool {
         let is_current = self.sagas.open().get(&saga).is_some_and(|saga| saga.current.message == message);

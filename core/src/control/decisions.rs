@@ -1,8 +1,9 @@
-//! Operators' decisions about services: a pause, an instance under maintenance, the mode and settings of a breaker, and
-//! the settings of the service.
+//! Operators' decisions about services: a pause, an instance under maintenance, the mode and settings of a
+//! breaker, and the settings of the service.
 //!
-//! A service cannot end them, and they apply again if it removes itself or an instance and registers anew. What a service asks
-//! for itself comes as `OwnChange` or `OwnDeregister`; all other commands have an operator's authority.
+//! A service cannot end them, and they apply again if it removes itself or an instance and registers anew.
+//! What a service asks for itself comes as `OwnChange` or `OwnDeregister`; all other commands have an
+//! operator's authority.
 
 use std::sync::Arc;
 
@@ -63,7 +64,8 @@ fn update<T>(state: &mut State, name: &ServiceName, change: impl FnOnce(&mut Ope
     result
 }
 
-/// `OwnChange`. Asking for what an operator has decided already changes nothing, so the decision stays the operator's.
+/// `OwnChange`. Asking for what an operator has decided already changes nothing, so the decision stays the
+/// operator's.
 pub(super) fn own_change(
     state: &mut State,
     index: u64,

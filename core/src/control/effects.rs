@@ -1,6 +1,7 @@
 //! The effects of an entry on the control state, for the [replicas' hash](crate::replica).
 //!
-//! They are hashed in the frozen shapes of a snapshot, so that all versions that write the same formats get the same hash.
+//! They are hashed in the frozen shapes of a snapshot, so that all versions that write the same formats get
+//! the same hash.
 
 use std::sync::Arc;
 

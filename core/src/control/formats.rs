@@ -49,7 +49,8 @@ impl Formats {
         }
     }
 
-    /// The newest formats that a version of the hub can read. Anything that is not a version counts as the first.
+    /// The newest formats that a version of the hub can read. Anything that is not a version counts as the
+    /// first.
     #[must_use]
     pub fn supported_by(version: &str) -> Self {
         let can = |formats: &Self| major_minor(version) >= major_minor(formats.min_version());

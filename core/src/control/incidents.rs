@@ -1,4 +1,5 @@
-//! What people look for after an incident: circuit breakers that open and close, and services that lose their last instance.
+//! What people look for after an incident: circuit breakers that open and close, and services that lose their
+//! last instance.
 
 use std::sync::Arc;
 

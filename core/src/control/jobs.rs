@@ -31,8 +31,9 @@ pub(super) fn apply(state: &mut State, command: &JobCommand) -> Result<CachedRep
     }
 }
 
-/// A restored cluster does not continue the jobs of the old one, which may have finished them. But a backfill starts again: it
-/// copies only what the restored store lacks, and a stop would let the held copies pass the earlier ones.
+/// A restored cluster does not continue the jobs of the old one, which may have finished them. But a backfill
+/// starts again: it copies only what the restored store lacks, and a stop would let the held copies pass the
+/// earlier ones.
 pub(super) fn mark_restored(state: &mut State) {
     let running: Vec<_> = state.jobs.running().cloned().collect();
     for job in running {

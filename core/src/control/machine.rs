@@ -17,8 +17,8 @@ use crate::replica;
 use crate::time::Timestamp;
 use crate::transaction::Context;
 
-/// The control group's state, and the last minute's replies. Leader and followers run the same code. Every command is
-/// checked here, even if the API has checked it.
+/// The control group's state, and the last minute's replies. Leader and followers run the same code. Every
+/// command is checked here, even if the API has checked it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
     pub(super) state: State,
@@ -60,8 +60,8 @@ impl Machine {
             None => {}
         }
         let reply = self.execute(cx, *request, command);
-        // Forget a temporary refusal, so that the same request can succeed later. Versions before 0.2 remember it, and all nodes
-        // must agree.
+        // Forget a temporary refusal, so that the same request can succeed later. Versions before 0.2
+        // remember it, and all nodes must agree.
         if self.state.formats >= Formats::V0_2
             && matches!(&reply, CachedReply::Refused(refusal) if refusal.is_temporary())
         {

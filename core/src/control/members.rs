@@ -36,8 +36,8 @@ fn invalid(field: &str, problem: &str) -> Refusal {
     Refusal::Invalid { field: field.into(), problem: problem.into() }
 }
 
-/// The refusal of one node too many. Nodes of the first version would answer with the limit of the registry, and all have to give
-/// the same answer.
+/// The refusal of one node too many. Nodes of the first version would answer with the limit of the registry,
+/// and all have to give the same answer.
 fn too_many_members(state: &State) -> Refusal {
     if state.formats < Formats::V0_2 {
         return Refusal::RegistryFull;
@@ -45,7 +45,8 @@ fn too_many_members(state: &State) -> Refusal {
     invalid("/node", &format!("cannot join: the cluster has {MAX_MEMBERS} nodes; remove those that are gone"))
 }
 
-/// The next node id. Ids only rise, so none is reused, even after a removal. Versions before 0.3 skip ahead to the log index.
+/// The next node id. Ids only rise, so none is reused, even after a removal. Versions before 0.3 skip ahead
+/// to the log index.
 fn next_id(state: &State, index: u64) -> NodeId {
     let next = state.last_node.0.saturating_add(1);
     NodeId(if state.formats >= Formats::V0_3 { next } else { next.max(index) })
@@ -63,8 +64,8 @@ fn check_address(raft_addr: &str, rest_url: &str, version: &str) -> Result<(), R
     if is_short_text(version) { Ok(()) } else { Err(invalid("/version", "must be 1 to 100 characters")) }
 }
 
-/// `Admit`. A node that sends no id but has a known incarnation gets its old id. An id that a node sends must be that of a member
-/// with the same incarnation; only the first node of the cluster brings its own id.
+/// `Admit`. A node that sends no id but has a known incarnation gets its old id. An id that a node sends must
+/// be that of a member with the same incarnation; only the first node of the cluster brings its own id.
 pub(super) fn admit(state: &mut State, index: u64, command: &Command) -> Result<CachedReply, Refusal> {
     let Command::Admit { node, incarnation, raft_addr, rest_url, version } = command else {
         return Ok(CachedReply::Done);

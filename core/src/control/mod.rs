@@ -1,5 +1,5 @@
-//! The replicated control state machine: members, the service registry, subscriptions, breakers, transactions, sagas,
-//! schedules, bulk jobs, and the table of repeated requests.
+//! The replicated control state machine: members, the service registry, subscriptions, breakers,
+//! transactions, sagas, schedules, bulk jobs, and the table of repeated requests.
 
 mod access;
 mod archive;

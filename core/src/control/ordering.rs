@@ -1,4 +1,5 @@
-//! Which messages are strict. The stores know no registrations, so a message gets its mode when it is accepted, and keeps it.
+//! Which messages are strict. The stores know no registrations, so a message gets its mode when it is
+//! accepted, and keeps it.
 
 use super::State;
 use crate::id::ServiceName;

@@ -18,8 +18,8 @@ pub(super) fn set_paused(
     paused: bool,
 ) -> Result<CachedReply, Refusal> {
     let old = find(state, name)?;
-    // Keep who asked for the pause. A pause because of an answer 410 loses its cause, so that the service cannot end it by
-    // registering again.
+    // Keep who asked for the pause. A pause because of an answer 410 loses its cause, so that the service
+    // cannot end it by registering again.
     let kept = old.pause.clone().filter(|pause| paused && pause.cause == PauseCause::Asked);
     put(state, index, &old, Service { paused, pause: kept, ..(*old).clone() });
     if old.paused && !paused {
@@ -51,7 +51,8 @@ pub(super) fn pause(
     Ok(service_reply(name.clone(), false, None))
 }
 
-/// `Gone`: only if the service has not changed since the instance was called. If it has, the answer to the next delivery decides.
+/// `Gone`: only if the service has not changed since the instance was called. If it has, the answer to the
+/// next delivery decides.
 pub(super) fn pause_gone(
     state: &mut State,
     index: u64,

@@ -23,9 +23,9 @@ pub struct ServiceRecovery {
 
 /// The recoveries of all services, by the retries that they bring forward.
 ///
-/// Each node collects them from the entries that it applies. Snapshots do not keep them, so a node that restores one may miss
-/// some; their messages then keep the times of their retries. Nothing that the cluster stores depends on them, and so they do not
-/// count when two states are compared.
+/// Each node collects them from the entries that it applies. Snapshots do not keep them, so a node that
+/// restores one may miss some; their messages then keep the times of their retries. Nothing that the cluster
+/// stores depends on them, and so they do not count when two states are compared.
 #[derive(Clone, Debug, Default)]
 pub struct ServiceRecoveries(OrdMap<ServiceName, BTreeMap<RetryScope, ServiceRecovery>>);
 
@@ -95,7 +95,8 @@ pub(super) fn expedite_retries(
     Ok(CachedReply::Done)
 }
 
-/// Notes that a service takes messages again without a health check, and allows the next probe of its breaker.
+/// Notes that a service takes messages again without a health check, and allows the next probe of its
+/// breaker.
 pub(super) fn recover(state: &mut State, service: &ServiceName) {
     record_recovery(state, service);
     // Versions before 0.2 do this after a health check only.

@@ -111,7 +111,8 @@ pub enum Reply {
     Cluster(u128),
     /// The node's id.
     Admitted(NodeId),
-    /// The service as it is after the whole entry (on a repeat: as it is now). `Refused(NoService)` if it is gone by then.
+    /// The service as it is after the whole entry (on a repeat: as it is now). `Refused(NoService)` if it is
+    /// gone by then.
     Service {
         /// The service.
         service: Arc<Service>,
@@ -124,13 +125,17 @@ pub enum Reply {
     Changed(u32),
     /// The breaker as it is after the whole entry (on a repeat: as it is now).
     Breaker(Arc<Record>),
-    /// The transaction as it is after the whole entry (on a repeat: as it is now). `Refused(Missing)` if it is forgotten.
+    /// The transaction as it is after the whole entry (on a repeat: as it is now). `Refused(Missing)` if it
+    /// is forgotten.
     Transaction(Arc<Transaction>),
-    /// The job as it is after the whole entry (on a repeat: as it is now). `Refused(NoJob)` if it is forgotten.
+    /// The job as it is after the whole entry (on a repeat: as it is now). `Refused(NoJob)` if it is
+    /// forgotten.
     Job(Arc<Job>),
-    /// The saga as it is after the whole entry (on a repeat: as it is now). `Refused(Missing)` if it is forgotten.
+    /// The saga as it is after the whole entry (on a repeat: as it is now). `Refused(Missing)` if it is
+    /// forgotten.
     Saga(Arc<Saga>),
-    /// The schedule as it is after the whole entry (on a repeat: as it is now). `Refused(Missing)` if it is gone by then.
+    /// The schedule as it is after the whole entry (on a repeat: as it is now). `Refused(Missing)` if it is
+    /// gone by then.
     Schedule {
         /// The schedule.
         schedule: Arc<Schedule>,

@@ -1,5 +1,5 @@
-//! The table of request ids. It keeps each reply for a minute, so that a request repeated after an unknown outcome takes
-//! effect only once.
+//! The table of request ids. It keeps each reply for a minute, so that a request repeated after an unknown
+//! outcome takes effect only once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use crate::time::Timestamp;
 use crate::transaction::{self, TransactionId};
 use crate::{saga, schedule};
 
-/// The reply to a command, kept small: it names a service instead of copying it, and shows the service as it is when the
-/// reply is sent.
+/// The reply to a command, kept small: it names a service instead of copying it, and shows the service as it
+/// is when the reply is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum CachedReply {
     Done,
@@ -40,9 +40,9 @@ pub(super) enum CachedReply {
 }
 
 impl CachedReply {
-    /// The reply, from the current state. Replies are made after the whole entry has been applied, so that one revision of a
-    /// service never has two contents. If the service no longer exists by then, it is reported as missing. A secret that no
-    /// longer signs is not shown.
+    /// The reply, from the current state. Replies are made after the whole entry has been applied, so that
+    /// one revision of a service never has two contents. If the service no longer exists by then, it is
+    /// reported as missing. A secret that no longer signs is not shown.
     pub(super) fn to_reply(&self, state: &State) -> Reply {
         match self {
             Self::Done => Reply::Done,
@@ -101,7 +101,8 @@ impl From<&RequestId> for RequestKey {
     }
 }
 
-/// Requests of the last minute of state time. An entry is never dropped sooner: a full table refuses new requests instead.
+/// Requests of the last minute of state time. An entry is never dropped sooner: a full table refuses new
+/// requests instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RequestTable {
     by_id: OrdMap<RequestKey, RequestEntry>,
@@ -175,10 +176,10 @@ impl RequestTable {
     }
 }
 
-/// Distinguishes a repeat from another command with the same request id. Secrets, times, defaults and the current message of a saga are left
-/// out, because each node that a request reaches finds its own. A newer version of a command must keep the fingerprint of its
-/// first version for everything that the first version could express, since replicas of both versions compare stored
-/// fingerprints.
+/// Distinguishes a repeat from another command with the same request id. Secrets, times, defaults and the
+/// current message of a saga are left out, because each node that a request reaches finds its own. A newer
+/// version of a command must keep the fingerprint of its first version for everything that the first version
+/// could express, since replicas of both versions compare stored fingerprints.
 pub(super) fn fingerprint(command: &Command) -> u64 {
     let envelope = match command {
         Command::Register(registration) if !registration.is_own_secret => {

@@ -1,5 +1,5 @@
-//! A control state that was restored from a backup: a new cluster of one node, which calls no service until an operator
-//! resumes it.
+//! A control state that was restored from a backup: a new cluster of one node, which calls no service until
+//! an operator resumes it.
 
 use std::sync::Arc;
 
@@ -29,10 +29,10 @@ pub struct RestoreParams {
 }
 
 impl Machine {
-    /// Makes the state the first of a new cluster, and returns the id of its only node. The old nodes are no longer members,
-    /// so nothing calls them. Transactions that were open stay paused even after the cluster is resumed: their participants
-    /// may have received a decision that this state does not contain. Once an operator resumes the transactions, too, the hub
-    /// asks them.
+    /// Makes the state the first of a new cluster, and returns the id of its only node. The old nodes are no
+    /// longer members, so nothing calls them. Transactions that were open stay paused even after the cluster
+    /// is resumed: their participants may have received a decision that this state does not contain. Once an
+    /// operator resumes the transactions, too, the hub asks them.
     #[must_use]
     pub fn restored(mut self, restore: &RestoreParams) -> (Self, NodeId) {
         let state = &mut self.state;

@@ -8,7 +8,8 @@ use crate::id::{MessageId, SagaId};
 use crate::saga::{Definition, Report, Resolution};
 use crate::time::Timestamp;
 
-/// A command about sagas. Needs [`Formats::V0_3`](super::Formats::V0_3). Replies with `Saga`, unless it says otherwise.
+/// A command about sagas. Needs [`Formats::V0_3`](super::Formats::V0_3). Replies with `Saga`, unless it says
+/// otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SagaCommand {
     /// Starts a saga. The same owner and key return the same saga as long as it is kept.
@@ -55,7 +56,8 @@ pub enum SagaCommand {
     },
     /// Makes all open sagas stuck, after a recovery. Replies with `Done`.
     MarkRestored,
-    /// Erases a saga if it has ended, and is not forgotten yet. Needs [`Formats::V0_4`](super::Formats::V0_4). Replies with `Done`.
+    /// Erases a saga if it has ended, and is not forgotten yet. Needs
+    /// [`Formats::V0_4`](super::Formats::V0_4). Replies with `Done`.
     Erase {
         /// The saga.
         id: SagaId,

@@ -1,4 +1,5 @@
-//! Commands about sagas. This module finds the saga and stores the result; the saga itself decides what a command does.
+//! Commands about sagas. This module finds the saga and stores the result; the saga itself decides what a
+//! command does.
 
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ const WITHHELD_ERROR: &str =
     "a restore, a recovery or a loss of writes has stopped its saga; it may have been delivered before";
 
 impl State {
-    /// Whether a saga has sent this message before a restore stopped it. The lost part may have undone the saga, so the message
-    /// must not be delivered. A state that lags never says so of a later message.
+    /// Whether a saga has sent this message before a restore stopped it. The lost part may have undone the
+    /// saga, so the message must not be delivered. A state that lags never says so of a later message.
     #[must_use]
     pub fn withholds_saga_message(&self, id: SagaId, message: MessageId) -> bool {
         let saga = self.sagas.open().get(&id);

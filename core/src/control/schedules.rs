@@ -10,7 +10,8 @@ use crate::limit::OwnerUsage;
 use crate::schedule::{Definition, MAX_SCHEDULES, Refused, Schedule};
 use crate::time::Timestamp;
 
-/// With this many firings that are not sent, callers cannot add more. The leader adds at most one for each schedule.
+/// With this many firings that are not sent, callers cannot add more. The leader adds at most one for each
+/// schedule.
 const MAX_FIRINGS: usize = 2 * MAX_SCHEDULES;
 
 impl State {

@@ -137,7 +137,8 @@ impl State {
         let registration = update.registration(&owned);
         self.check_resolved(&registration, &owned, update.owner)?;
         if owned.overridden(update.owner).next().is_some() {
-            // These values apply as soon as the others are unset. The instances fit the mode that applies now.
+            // These values apply as soon as the others are unset. The instances fit the mode that applies
+            // now.
             let alone = owned.up_to(update.owner);
             let registration = Registration { instances: Vec::new(), ..update.registration(&alone) };
             self.check_resolved(&registration, &alone, update.owner)?;

@@ -59,8 +59,8 @@ impl State {
         self.restore_hold.is_some() || self.services.get(name).is_some_and(|service| service.paused)
     }
 
-    /// The `max_concurrency` of a registration that names none. `configured` is the node's setting. Without it, an upgraded cluster
-    /// keeps its default, which its services may rely on.
+    /// The `max_concurrency` of a registration that names none. `configured` is the node's setting. Without
+    /// it, an upgraded cluster keeps its default, which its services may rely on.
     #[must_use]
     pub fn default_max_concurrency(&self, configured: Option<u16>) -> u16 {
         let at_founding = match self.founded_with {
@@ -214,9 +214,9 @@ fn updated_service(
     Ok(service)
 }
 
-/// A new instance, or one that moved, starts as passing, even if it has checks: a wrong guess costs a retry, while waiting for
-/// the first good checks would hold back every message of a service that has just started. Maintenance stays, because an operator
-/// set it.
+/// A new instance, or one that moved, starts as passing, even if it has checks: a wrong guess costs a retry,
+/// while waiting for the first good checks would hold back every message of a service that has just started.
+/// Maintenance stays, because an operator set it.
 fn new_instance(
     old: Option<&Instance>,
     id: &InstanceId,
@@ -238,8 +238,8 @@ fn new_instance(
     }
 }
 
-/// The same instance registers again. If it is critical, this counts as a heartbeat, and restarts the time after which it is
-/// removed.
+/// The same instance registers again. If it is critical, this counts as a heartbeat, and restarts the time
+/// after which it is removed.
 fn reregistered_instance(old: &Instance, check: &HealthCheck, clock: Timestamp) -> Instance {
     let mut instance = old.clone();
     if instance.health != Health::Critical {
@@ -323,7 +323,8 @@ pub(super) fn set_maintenance(
     Ok(service_reply(name.clone(), false, None))
 }
 
-/// `SetHealth`: a change counts only if the instance still has the URL that was checked, and still has a health check.
+/// `SetHealth`: a change counts only if the instance still has the URL that was checked, and still has a
+/// health check.
 pub(super) fn set_health(
     state: &mut State,
     index: u64,
@@ -360,8 +361,9 @@ pub(super) fn set_health(
     Ok(CachedReply::Changed(count))
 }
 
-/// `RemoveExpired`: removes only instances that have been critical for long enough, since the given moment, and that
-/// [`Service::deregister_grace`] does not protect. Versions before 0.2 protect none, so this begins once all nodes can do it.
+/// `RemoveExpired`: removes only instances that have been critical for long enough, since the given moment,
+/// and that [`Service::deregister_grace`] does not protect. Versions before 0.2 protect none, so this begins
+/// once all nodes can do it.
 pub(super) fn remove_expired(
     state: &mut State,
     index: u64,
@@ -473,7 +475,8 @@ mod tests {
             self.apply(second, Command::SetHealth(vec![change]));
         }
 
-        /// Proposes to remove the instance because it has been critical since then. Returns how many instances were removed.
+        /// Proposes to remove the instance because it has been critical since then. Returns how many
+        /// instances were removed.
         fn expire(&mut self, second: i64, since: i64) -> u32 {
             let since = Timestamp::from_millis(T + since * 1_000);
             let expired =

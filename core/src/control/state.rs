@@ -1,4 +1,5 @@
-//! The state of the control group. Readers hold a clone: the maps are persistent, so a clone is cheap and consistent.
+//! The state of the control group. Readers hold a clone: the maps are persistent, so a clone is cheap and
+//! consistent.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -41,15 +42,15 @@ pub struct State {
     /// The backfills of each topic that has any, by subscriber.
     #[serde(default)]
     pub backfills: OrdMap<ServiceName, OrdMap<ServiceName, Backfill>>,
-    /// The unused names that were last those of topics, with the time of the deletion. What waits under them is publications.
-    /// Recorded from [`Formats::V0_4`] on.
+    /// The unused names that were last those of topics, with the time of the deletion. What waits under them
+    /// is publications. Recorded from [`Formats::V0_4`] on.
     #[serde(default)]
     pub deleted_topics: OrdMap<ServiceName, Timestamp>,
     /// The same for the names that a service has taken since.
     #[serde(default)]
     pub replaced_topics: OrdMap<ServiceName, Timestamp>,
-    /// The topics and deleted topics that take only [marked](Self::mark_publication) messages. The others take any: they are older
-    /// than [`Formats::V0_4`], or were created by force.
+    /// The topics and deleted topics that take only [marked](Self::mark_publication) messages. The others
+    /// take any: they are older than [`Formats::V0_4`], or were created by force.
     #[serde(default)]
     pub publications_only: OrdSet<ServiceName>,
     /// Who may send to whom, and who may subscribe.
@@ -70,8 +71,8 @@ pub struct State {
     /// The sagas that are open, and those that ended recently.
     #[serde(default)]
     pub sagas: Sagas,
-    /// The sagas that the last restore or recovery has stopped, each with the time at which deliveries began again. Recorded from
-    /// [`Formats::V0_4`] on.
+    /// The sagas that the last restore or recovery has stopped, each with the time at which deliveries began
+    /// again. Recorded from [`Formats::V0_4`] on.
     #[serde(default)]
     pub restored_sagas: OrdMap<SagaId, Timestamp>,
     /// When deliveries began again after the last restore or recovery. Recorded from [`Formats::V0_4`] on.
@@ -80,8 +81,8 @@ pub struct State {
     /// The schedules.
     #[serde(default)]
     pub schedules: OrdMap<ScheduleName, Arc<Schedule>>,
-    /// The schedules that an operator has disabled, with their senders, also if those have deleted them since. Recorded from
-    /// [`Formats::V0_4`] on.
+    /// The schedules that an operator has disabled, with their senders, also if those have deleted them
+    /// since. Recorded from [`Formats::V0_4`] on.
     #[serde(default)]
     pub disabled_schedules: OrdMap<ScheduleName, ServiceName>,
     /// The runs of schedules that are not sent yet, by the ids of their messages.
@@ -99,15 +100,16 @@ pub struct State {
     /// by itself, and no operator has finished an upgrade since.
     #[serde(default)]
     pub keeps_dead_letters: bool,
-    /// Whether history has a byte limit although no operator has set one. That is so only in a cluster that was founded with
-    /// [`Formats::V0_4`] or newer, and never restored.
+    /// Whether history has a byte limit although no operator has set one. That is so only in a cluster that
+    /// was founded with [`Formats::V0_4`] or newer, and never restored.
     #[serde(default)]
     pub limits_history_by_default: bool,
-    /// The formats with which the cluster was founded, for defaults that an upgrade must not change. Recorded from
-    /// [`Formats::V0_5`] on.
+    /// The formats with which the cluster was founded, for defaults that an upgrade must not change. Recorded
+    /// from [`Formats::V0_5`] on.
     #[serde(default)]
     pub founded_with: Option<Formats>,
-    /// The clusters whose state this one was restored from, the oldest first: it answers for their transactions.
+    /// The clusters whose state this one was restored from, the oldest first: it answers for their
+    /// transactions.
     pub origins: Arc<[u128]>,
     /// Set when a cluster is restored; an operator ends it.
     pub restore_hold: Option<RestoreHold>,
@@ -135,21 +137,24 @@ pub struct OperatorDecisions {
 }
 
 impl State {
-    /// Whether transactions are paused: an operator paused them, or the whole cluster is under a restore hold.
+    /// Whether transactions are paused: an operator paused them, or the whole cluster is under a restore
+    /// hold.
     #[must_use]
     pub const fn transactions_paused(&self) -> bool {
         self.transactions.pause.is_some() || self.restore_hold.is_some()
     }
 
-    /// Whether the store may lack writes about this message, because it was accepted before a restore, a recovery or a failover
-    /// that lost data. Its record then does not prove that it was never released or delivered.
+    /// Whether the store may lack writes about this message, because it was accepted before a restore, a
+    /// recovery or a failover that lost data. Its record then does not prove that it was never released or
+    /// delivered.
     #[must_use]
     pub fn may_have_lost_writes(&self, message: MessageId) -> bool {
         let last_loss = self.restored_at.max(self.database.rewound_at);
         self.restore_hold.is_some() || last_loss.is_some_and(|at| message.time() <= at)
     }
 
-    /// The owner for [`OwnerUsage::has_room`](crate::limit::OwnerUsage::has_room). Earlier versions know no light users.
+    /// The owner for [`OwnerUsage::has_room`](crate::limit::OwnerUsage::has_room). Earlier versions know no
+    /// light users.
     pub(super) fn limit_owner<'a>(&self, owner: &'a str) -> Option<&'a str> {
         (self.formats >= Formats::V0_4).then_some(owner)
     }
@@ -175,7 +180,8 @@ impl State {
         self.cluster.iter().chain(self.origins.iter()).any(|cluster| id.was_issued_by(*cluster))
     }
 
-    /// The services that differ from those of an earlier state, sorted by name: each as it was, and as it is now.
+    /// The services that differ from those of an earlier state, sorted by name: each as it was, and as it is
+    /// now.
     pub fn changed_services<'a>(
         &'a self,
         old: &'a Self,
@@ -201,7 +207,8 @@ impl State {
         })
     }
 
-    /// The settings of a service's breaker unless an operator has set others: those it registered with, or the defaults.
+    /// The settings of a service's breaker unless an operator has set others: those it registered with, or
+    /// the defaults.
     #[must_use]
     pub fn base_breaker_config(&self, service: &ServiceName) -> &Config {
         let registered = self.services.get(service).and_then(|service| service.breaker.as_ref());

@@ -1,8 +1,8 @@
 //! Keeps a message from a target of another kind than the one that it was accepted for.
 //!
-//! A message can be stored long after its admission, and a name can pass from a service to a topic meanwhile, or back. So a
-//! publication is marked when it is admitted, and whoever hands a message out compares the mark with the target. Messages for
-//! services are the usual case, and carry no mark.
+//! A message can be stored long after its admission, and a name can pass from a service to a topic meanwhile,
+//! or back. So a publication is marked when it is admitted, and whoever hands a message out compares the mark
+//! with the target. Messages for services are the usual case, and carry no mark.
 
 use std::time::Duration;
 
@@ -44,15 +44,16 @@ impl KindMismatch {
 }
 
 impl State {
-    /// Records that the message is for a topic. Version 0.3 would drop the mark, so there is none before the upgrade is finished.
+    /// Records that the message is for a topic. Version 0.3 would drop the mark, so there is none before the
+    /// upgrade is finished.
     pub fn mark_publication(&self, message: &mut NewMessage) {
         if self.formats >= Formats::V0_4 {
             message.extras_mut().topic_as_of = Some(self.clock.as_millis());
         }
     }
 
-    /// Whether a message was accepted as a publication. One from before the finished upgrade has no mark: it was fanned out, or
-    /// is older than the deletion of its topic. Needs the last attempt.
+    /// Whether a message was accepted as a publication. One from before the finished upgrade has no mark: it
+    /// was fanned out, or is older than the deletion of its topic. Needs the last attempt.
     #[must_use]
     pub fn is_publication(&self, record: &Record) -> bool {
         let message = &record.message;
@@ -62,7 +63,8 @@ impl State {
             || deleted_at.is_some_and(|deleted_at| message.created_at <= *deleted_at)
     }
 
-    /// Why the present owner of a name must not get a publication, or a message without that mark; `None` if it may.
+    /// Why the present owner of a name must not get a publication, or a message without that mark; `None` if
+    /// it may.
     #[must_use]
     pub fn kind_mismatch(&self, name: &ServiceName, is_publication: bool) -> Option<KindMismatch> {
         if !self.services.get(name)?.is_topic() {
@@ -72,7 +74,8 @@ impl State {
         (!is_publication && self.publications_only.contains(name)).then_some(KindMismatch::TargetIsTopic)
     }
 
-    /// The settlement that takes the place of an attempt, if a message that was claimed for a service is a publication.
+    /// The settlement that takes the place of an attempt, if a message that was claimed for a service is a
+    /// publication.
     #[must_use]
     pub fn settlement_if_publication(&self, claimed: &Claimed, now: Timestamp) -> Option<Settlement> {
         let Claimed { message, claim, .. } = claimed;

@@ -25,7 +25,8 @@ pub enum TopicCommand {
         /// Its filters.
         subscription: Arc<Subscription>,
     },
-    /// Like `Subscribe`, and starts a backfill unless it is a repeat. Needs [`Formats::V0_4`](super::Formats::V0_4).
+    /// Like `Subscribe`, and starts a backfill unless it is a repeat. Needs
+    /// [`Formats::V0_4`](super::Formats::V0_4).
     SubscribeSince {
         /// The topic.
         topic: ServiceName,
@@ -36,7 +37,8 @@ pub enum TopicCommand {
         /// The backfill.
         request: Box<BackfillRequest>,
     },
-    /// Ends a phase of a backfill whose job has ended. Has no effect on another job or phase. Replies with `Done`.
+    /// Ends a phase of a backfill whose job has ended. Has no effect on another job or phase. Replies with
+    /// `Done`.
     EndBackfillPhase {
         /// The topic, which may be deleted.
         topic: ServiceName,

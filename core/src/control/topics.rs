@@ -1,5 +1,5 @@
-//! Commands about topics and their subscriptions. Subscriptions have a table of their own, because a registration replaces all
-//! settings of its service.
+//! Commands about topics and their subscriptions. Subscriptions have a table of their own, because a
+//! registration replaces all settings of its service.
 
 use std::sync::Arc;
 

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::id::{BranchId, MessageId};
 use crate::transaction::{Begin, BranchEnd, Participant, RequestedPhase, TransactionId, Vote};
 
-/// One step that the leader's driver reports. Each step checks its own precondition: one that comes too late has no effect.
+/// One step that the leader's driver reports. Each step checks its own precondition: one that comes too late
+/// has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DriverStep {
     /// The votes of all participants, or a single no.
@@ -60,8 +61,8 @@ pub enum TransactionCommand {
         /// The new timeout from now, in seconds; the same as before if `None`.
         timeout_s: Option<u32>,
     },
-    /// The owner asks for votes, or for the commit. If the outcome is already decided, the reply shows it instead of
-    /// refusing.
+    /// The owner asks for votes, or for the commit. If the outcome is already decided, the reply shows it
+    /// instead of refusing.
     RequestPhase {
         /// The transaction.
         id: TransactionId,
@@ -88,16 +89,16 @@ pub enum TransactionCommand {
         /// A note about it: 1 to 200 bytes, no control characters.
         note: Arc<str>,
     },
-    /// Steps from the leader of `term`, for many transactions at once; at most 10,000. Replies with `Changed`. Has no effect
-    /// in an entry of another term.
+    /// Steps from the leader of `term`, for many transactions at once; at most 10,000. Replies with
+    /// `Changed`. Has no effect in an entry of another term.
     Drive {
         /// The term in which the sender leads.
         term: u64,
         /// The steps.
         steps: Vec<DriverStep>,
     },
-    /// Pauses all transactions. Until they are resumed, undecided ones do not time out, and no participant is called. Replies
-    /// with `Done`.
+    /// Pauses all transactions. Until they are resumed, undecided ones do not time out, and no participant is
+    /// called. Replies with `Done`.
     Pause {
         /// The operator: a token's subject.
         by: Arc<str>,

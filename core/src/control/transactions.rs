@@ -1,5 +1,5 @@
-//! Commands about transactions. This module finds the transaction and stores the result; the transaction itself decides what a
-//! command does.
+//! Commands about transactions. This module finds the transaction and stores the result; the transaction
+//! itself decides what a command does.
 
 use std::sync::Arc;
 
@@ -97,8 +97,8 @@ pub(super) fn apply(
     }
 }
 
-/// Gives open transactions back the time since then, in which none could go on. Versions before 0.2 do not do this, and all nodes
-/// must agree.
+/// Gives open transactions back the time since then, in which none could go on. Versions before 0.2 do not do
+/// this, and all nodes must agree.
 pub(super) fn extend_deadlines(state: &mut State, since: Timestamp) {
     if state.formats < Formats::V0_2 {
         return;
@@ -115,17 +115,17 @@ pub(super) fn extend_deadlines(state: &mut State, since: Timestamp) {
 
 impl State {
     /// Whether the participants of this transaction have to be asked for its decision, because the cluster
-    /// [may have lost it](Transaction::may_be_decided). `term` is the current one. Versions before 0.2 do not ask them, and all
-    /// nodes must agree.
+    /// [may have lost it](Transaction::may_be_decided). `term` is the current one. Versions before 0.2 do not
+    /// ask them, and all nodes must agree.
     #[must_use]
     pub fn may_be_decided(&self, transaction: &Transaction, term: u64) -> bool {
         self.formats >= Formats::V0_2 && transaction.may_be_decided(term)
     }
 }
 
-/// Changes one transaction as its owner wants it. While it may be decided, the change makes no decision, which could contradict
-/// the lost one: the owner is told that there is none yet, and asks again. The old term stays, so that the next leader, too, asks
-/// the participants.
+/// Changes one transaction as its owner wants it. While it may be decided, the change makes no decision,
+/// which could contradict the lost one: the owner is told that there is none yet, and asks again. The old
+/// term stays, so that the next leader, too, asks the participants.
 fn update_as_owner(
     state: &mut State,
     cx: Context,
@@ -313,8 +313,8 @@ fn apply_step(state: &mut State, cx: Context, step: &DriverStep) -> bool {
     let mut transaction = (**before).clone();
     let moved = change(&mut transaction);
     if moved {
-        // Participants hear a decision only after its entry is committed. If it was made in this very entry, nobody was called:
-        // the transaction was refused because a participant is out of reach.
+        // Participants hear a decision only after its entry is committed. If it was made in this very entry,
+        // nobody was called: the transaction was refused because a participant is out of reach.
         let were_called = transaction.decision().is_some_and(|decision| decision.index < cx.index);
         if let DriverStep::Acknowledged { ends, .. } = step
             && were_called

@@ -16,7 +16,8 @@ pub struct Claim {
     pub message: MessageId,
     /// The node that may attempt it, or [`NodeId::CONSUMER`].
     pub owner: NodeId,
-    /// The term of the `messages` leader that made the claim; 0 for a consumer, and if the store has no terms.
+    /// The term of the `messages` leader that made the claim; 0 for a consumer, and if the store has no
+    /// terms.
     pub term: u64,
     /// Number of this attempt, from 1.
     pub attempt: u32,
@@ -42,7 +43,8 @@ pub enum SettleOutcome {
     Expired,
     /// The claim is returned unused: due at once, no attempt row.
     Released,
-    /// The attempt goes on as a consumer's lease: the claim passes to [`NodeId::CONSUMER`], with term 0. No attempt row.
+    /// The attempt goes on as a consumer's lease: the claim passes to [`NodeId::CONSUMER`], with term 0. No
+    /// attempt row.
     Extend {
         /// When the lease ends.
         until: Timestamp,
@@ -60,7 +62,8 @@ pub struct Settlement {
     pub attempt: Option<Attempt>,
     /// Readable text; also the message's `error_message`.
     pub error: Option<Arc<str>>,
-    /// Whether somebody waits for it: a caller, or the next message of an ordering key. It is then written without delay.
+    /// Whether somebody waits for it: a caller, or the next message of an ordering key. It is then written
+    /// without delay.
     pub urgent: bool,
 }
 

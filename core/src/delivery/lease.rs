@@ -1,5 +1,6 @@
-//! The leases of consumers. A lease is an ordinary claim whose owner is [`NodeId::CONSUMER`], so cancel, expiry, order and
-//! backups treat it like any other. This module decides what a consumer's ack, nack and extension mean.
+//! The leases of consumers. A lease is an ordinary claim whose owner is [`NodeId::CONSUMER`], so cancel,
+//! expiry, order and backups treat it like any other. This module decides what a consumer's ack, nack and
+//! extension mean.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,8 +54,9 @@ impl Ack {
         self.attempt.is_some_and(|attempt| attempt < current)
     }
 
-    /// Whether it also delivers a dead letter that has had `attempts`, and ended with `error`: a consumer may finish its work after
-    /// the last lease has expired. Only an ack that names its attempt does so, because older log entries must replay unchanged.
+    /// Whether it also delivers a dead letter that has had `attempts`, and ended with `error`: a consumer may
+    /// finish its work after the last lease has expired. Only an ack that names its attempt does so, because
+    /// older log entries must replay unchanged.
     #[must_use]
     pub fn delivers_dead_letter(&self, attempts: u32, error: Option<&str>) -> bool {
         self.attempt.is_some_and(|attempt| attempt <= attempts) && error == Some(LEASE_EXPIRED_ERROR)
@@ -85,7 +87,8 @@ pub struct Nack {
 }
 
 impl Nack {
-    /// Whether the consumer chooses the time of the retry. The hub does not bring such a retry forward by itself.
+    /// Whether the consumer chooses the time of the retry. The hub does not bring such a retry forward by
+    /// itself.
     #[must_use]
     pub const fn sets_delay(&self) -> bool {
         self.delay.is_some() && self.unreadable.is_none()
@@ -145,8 +148,8 @@ impl ConsumerLease {
         Settlement { urgent: true, ..Settlement::without_attempt(self.claim(now), SettleOutcome::Released) }
     }
 
-    /// The settlement of a nack: a retry while `max_retries` allows one, or else a dead letter. `random_below` returns a random
-    /// number below its argument, for the jitter.
+    /// The settlement of a nack: a retry while `max_retries` allows one, or else a dead letter.
+    /// `random_below` returns a random number below its argument, for the jitter.
     pub fn nack(
         &self,
         nack: Nack,

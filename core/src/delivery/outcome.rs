@@ -1,5 +1,5 @@
-//! How an attempt ends, why it got no answer, and what each answer of the target means for the message and for the target's
-//! breaker.
+//! How an attempt ends, why it got no answer, and what each answer of the target means for the message and
+//! for the target's breaker.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -93,7 +93,8 @@ pub enum TransportError {
     Timeout,
     /// The hub's own fault: the guard refuses the address.
     Blocked,
-    /// The hub's own fault: the name server is down, no file descriptors are left, or the hub is shutting down.
+    /// The hub's own fault: the name server is down, no file descriptors are left, or the hub is shutting
+    /// down.
     Local,
     /// The hub's own fault: its proxy cannot be reached.
     ProxyUnreachable,
@@ -174,8 +175,8 @@ pub enum Evidence {
     Success,
     /// It fails, whatever the message: no connection, 502, 504, or 503 without `Retry-After`.
     Failure,
-    /// The attempt failed, and the message may be the cause: a 500 or a timeout, for example. It counts towards the failures in a
-    /// row, but not towards their rate.
+    /// The attempt failed, and the message may be the cause: a 500 or a timeout, for example. It counts
+    /// towards the failures in a row, but not towards their rate.
     Ambiguous,
     /// An ambiguous failure of a message that has counted once already.
     Repeated,
@@ -186,8 +187,8 @@ pub enum Evidence {
 }
 
 impl Evidence {
-    /// What it proves about one of several instances. Its siblings show whether the message is the cause, so every failure
-    /// counts.
+    /// What it proves about one of several instances. Its siblings show whether the message is the cause, so
+    /// every failure counts.
     #[must_use]
     pub const fn at_instance(self) -> Self {
         match self {
@@ -310,8 +311,8 @@ pub struct AttemptResult {
     pub attempt: AttemptOutcome,
     /// For the breaker.
     pub evidence: Evidence,
-    /// What it proves about the instance that gave it, if there are others. An instance that does not accept a message has
-    /// failed, even if it is alive.
+    /// What it proves about the instance that gave it, if there are others. An instance that does not accept
+    /// a message has failed, even if it is alive.
     pub at_instance: Evidence,
     /// The instance gets no calls for this long.
     pub cooldown: Option<Duration>,
@@ -326,8 +327,8 @@ pub struct AttemptResult {
 }
 
 impl AttemptResult {
-    /// Reads the answer to an attempt. `retries_done` counts the retries so far, `max_retries` how many may be made;
-    /// `random_below` returns a random number below its argument, for the jitter.
+    /// Reads the answer to an attempt. `retries_done` counts the retries so far, `max_retries` how many may
+    /// be made; `random_below` returns a random number below its argument, for the jitter.
     pub fn from_response(
         response: &TargetResponse,
         policy: &RetryPolicy,
@@ -340,8 +341,9 @@ impl AttemptResult {
         Self::from_class(class, describe(response), policy, (retries_done, max_retries), now, random_below)
     }
 
-    /// Reads a 2xx with the header `Hub-Defer`. If the hub cannot grant the lease, the message is tried again: if it counted as
-    /// delivered, it would be lost when the work fails. The other arguments are those of [`Self::from_response`].
+    /// Reads a 2xx with the header `Hub-Defer`. If the hub cannot grant the lease, the message is tried
+    /// again: if it counted as delivered, it would be lost when the work fails. The other arguments are those
+    /// of [`Self::from_response`].
     pub fn from_deferral(
         deferral: Deferral,
         policy: &RetryPolicy,
@@ -401,8 +403,8 @@ impl AttemptResult {
 
     /// Takes into account how an ambiguous failure relates to earlier calls.
     ///
-    /// A 401 is the service's failure, unless the service takes other messages. So its repeats count against the service, and the
-    /// message keeps its retries and waits until `backoff_end`.
+    /// A 401 is the service's failure, unless the service takes other messages. So its repeats count against
+    /// the service, and the message keeps its retries and waits until `backoff_end`.
     #[must_use]
     pub fn with_recurrence(self, recurrence: Recurrence, backoff_end: impl FnOnce() -> Timestamp) -> Self {
         if !self.is_unauthorized || recurrence == (Recurrence::AfterSuccess { is_isolated: true }) {

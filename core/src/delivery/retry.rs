@@ -27,7 +27,8 @@ const DEFAULT_CAP_MS: u32 = 3_600_000;
 /// The longest `Retry-After` that a target may ask for, unless its service allows longer steps.
 const MAX_RETRY_AFTER_MS: u32 = 300_000;
 
-/// The last attempt is due this long before its message expires, which leaves a saga time for its other steps.
+/// The last attempt is due this long before its message expires, which leaves a saga time for its other
+/// steps.
 const LAST_ATTEMPT_MARGIN: Duration = Duration::from_secs(10);
 
 impl Default for RetryPolicy {
@@ -57,7 +58,8 @@ impl RetryPolicy {
         Backoff::new(base, cap).delay(n)
     }
 
-    /// The longest `Retry-After` that is honoured: five minutes, or `cap_ms` if it is shorter than that, or longer than an hour.
+    /// The longest `Retry-After` that is honoured: five minutes, or `cap_ms` if it is shorter than that, or
+    /// longer than an hour.
     #[must_use]
     pub fn max_retry_after(&self) -> Duration {
         let most =
@@ -65,8 +67,9 @@ impl RetryPolicy {
         Duration::from_millis(u64::from(most))
     }
 
-    /// The wait before retry `n`: random, up to [`Self::max_backoff`], but at least the target's own `retry_after`, which is
-    /// honoured up to [`Self::max_retry_after`]. `below` returns a random number below its argument.
+    /// The wait before retry `n`: random, up to [`Self::max_backoff`], but at least the target's own
+    /// `retry_after`, which is honoured up to [`Self::max_retry_after`]. `below` returns a random number
+    /// below its argument.
     pub fn backoff(
         &self,
         n: u32,

@@ -1,12 +1,12 @@
 //! The retry budget: how many of the deliveries to a target may be retries.
 
-/// One retry, in the unit that the budget counts in: a thousandth of a retry, divided by the nanoseconds in a second. With this
-/// unit, nothing is lost to rounding, however often the clock is read.
+/// One retry, in the unit that the budget counts in: a thousandth of a retry, divided by the nanoseconds in a
+/// second. With this unit, nothing is lost to rounding, however often the clock is read.
 const RETRY_COST: i64 = 1_000 * THOUSANDTH;
 const THOUSANDTH: i64 = 1_000_000_000;
 
-/// One node's budget of retries for one target. Book a retry when the attempt before it fails, and learn how long the retry has
-/// to wait at least. First attempts always pass.
+/// One node's budget of retries for one target. Book a retry when the attempt before it fails, and learn how
+/// long the retry has to wait at least. First attempts always pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryBudget {
     /// Negative while retries wait.
@@ -25,8 +25,8 @@ impl RetryBudget {
     pub const MIN_PER_SECOND: u32 = 10;
     /// Most retries saved on all nodes together.
     pub const MAX_BALANCE: u32 = 100;
-    /// Most retries waiting on all nodes together, so that none waits for more than a thousand seconds: retries booked beyond
-    /// this limit wait as long as the last one within it.
+    /// Most retries waiting on all nodes together, so that none waits for more than a thousand seconds:
+    /// retries booked beyond this limit wait as long as the last one within it.
     pub const MAX_WAITING: u32 = 10_000;
     /// What a first attempt adds: a fifth of a retry.
     const DEPOSIT_PER_ATTEMPT: i64 = RETRY_COST / 5;
@@ -54,7 +54,8 @@ impl RetryBudget {
         self.deposit(Self::DEPOSIT_PER_ATTEMPT);
     }
 
-    /// Books a retry. Returns the nanoseconds until the budget covers it, if nothing else is sent in the meantime.
+    /// Books a retry. Returns the nanoseconds until the budget covers it, if nothing else is sent in the
+    /// meantime.
     pub fn reserve(&mut self, now: u64) -> u64 {
         self.refill(now);
         self.balance = self.balance.saturating_sub(RETRY_COST).max(self.min_balance);

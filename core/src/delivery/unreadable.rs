@@ -1,5 +1,6 @@
-//! What becomes of a message that the running release of its target cannot read. During a deploy, another release may read it, or
-//! may already have handled it. So this is neither a rejection by the business nor a failure of the service.
+//! What becomes of a message that the running release of its target cannot read. During a deploy, another
+//! release may read it, or may already have handled it. So this is neither a rejection by the business nor a
+//! failure of the service.
 
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use crate::message::{Attempt, Extras};
 
 /// For how long an old and a new release may run side by side.
 const DEPLOY_TIME: Duration = Duration::from_secs(600);
-/// The attempts of a message without a handler in that time. If three of four consumers are old, one message in 100,000 meets only
-/// old ones.
+/// The attempts of a message without a handler in that time. If three of four consumers are old, one message
+/// in 100,000 meets only old ones.
 const DEPLOY_ATTEMPTS: u32 = 40;
 
 /// The wait before a retry.
@@ -57,8 +58,8 @@ impl RetryState<'_> {
         let all_retries: Duration = (0..self.max_retries).map(|retry| policy.max_backoff(retry)).sum();
 
         if self.age < all_retries.min(DEPLOY_TIME) {
-            // An old worker responds at once, so it gets most attempts while a new one is busy. With the usual backoff, a saga
-            // would time out beside a worker that can do its step.
+            // An old worker responds at once, so it gets most attempts while a new one is busy. With the
+            // usual backoff, a saga would time out beside a worker that can do its step.
             Ok(Retry::free(self.age.max(2 * policy.max_backoff(0)) / 10, policy, random_below))
         } else if self.retries_done < self.max_retries {
             Ok(Retry::counted(policy.backoff(self.retries_done, None, random_below)))
@@ -96,7 +97,8 @@ impl Unreadable {
     }
 
     /// The part that has this [description](Self::describe). Only for a claim, which has the text of the last
-    /// error but not its attempt: to read that would cost a query for every retry. Elsewhere use [`Self::of`].
+    /// error but not its attempt: to read that would cost a query for every retry. Elsewhere use
+    /// [`Self::of`].
     #[must_use]
     pub fn from_description(text: &str) -> Option<Self> {
         [Self::Type, Self::Content].into_iter().find(|part| part.describe() == text)

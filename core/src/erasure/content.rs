@@ -40,7 +40,8 @@ impl Message {
 }
 
 impl Record {
-    /// Erases the message and the target's responses. The record of a fan-out stays, because it leads to the copies.
+    /// Erases the message and the target's responses. The record of a fan-out stays, because it leads to the
+    /// copies.
     pub fn erase(&mut self, at: Timestamp) {
         self.message.erase(at);
 

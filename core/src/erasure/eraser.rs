@@ -1,4 +1,5 @@
-//! Erases a message with its copies, or a saga with its messages: in the store, in the control state and in the shared cache.
+//! Erases a message with its copies, or a saga with its messages: in the store, in the control state and in
+//! the shared cache.
 //!
 //! No step depends on what an earlier call has left, so a repeat completes an erasure that was cut off.
 
@@ -48,7 +49,8 @@ pub struct Eraser<'a> {
 }
 
 impl Eraser<'_> {
-    /// Erases a message that has ended, with its copies and resends, or with all of its saga. The saga must have ended, too.
+    /// Erases a message that has ended, with its copies and resends, or with all of its saga. The saga must
+    /// have ended, too.
     ///
     /// # Errors
     /// The store or the control group has failed. A part may be erased.
@@ -91,7 +93,8 @@ impl Eraser<'_> {
         }
         saga.erase(self.now);
 
-        // The archive comes first. It keeps this row when the leader archives the saga as the control state has it.
+        // The archive comes first. It keeps this row when the leader archives the saga as the control state
+        // has it.
         let messages = saga.moves().map(|one| one.message).chain(saga.end_message_id()).collect();
         let row = ArchiveRow::for_saga(&saga).into_iter().next();
         let report = self.write(Erasure { messages, saga: row, at: self.now }).await?;
@@ -105,7 +108,8 @@ impl Eraser<'_> {
         Ok(Some(ErasureReport { saga: Some(id), ..report }))
     }
 
-    /// The end message, if the leader may still have to make it from the replies. A saga is forgotten only after that.
+    /// The end message, if the leader may still have to make it from the replies. A saga is forgotten only
+    /// after that.
     async fn unstored_end_message(&self, saga: &Saga) -> Result<Option<MessageId>, StoreError> {
         let may_be_unstored = saga.erased_at.is_none() && self.sagas.get(saga.id).is_some();
         let Some(id) = saga.end_message_id().filter(|_| may_be_unstored) else { return Ok(None) };

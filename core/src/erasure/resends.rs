@@ -1,4 +1,5 @@
-//! Finds the messages that have got their content from another by a resend. Only the later one names the other.
+//! Finds the messages that have got their content from another by a resend. Only the later one names the
+//! other.
 
 use std::collections::HashSet;
 
@@ -18,7 +19,8 @@ const MAX_PAGES: usize = 20;
 #[derive(Default)]
 pub(super) struct Resends {
     pub(super) to_erase: Vec<MessageId>,
-    /// Those that lead to a resend which has not ended. Without their metadata, a repeated erasure would not find that.
+    /// Those that lead to a resend which has not ended. Without their metadata, a repeated erasure would not
+    /// find that.
     pub(super) to_keep: Vec<(MessageId, Status)>,
     /// Where the search has stopped, or has first met a damaged message, which may be a resend.
     pub(super) searched_to: Option<Timestamp>,

@@ -12,14 +12,16 @@ impl DueProfile {
     /// Dense at the front, where a position matters most. A store reads as many index entries as their sum.
     pub const RANKS: [u32; 7] = [0, 4, 16, 64, 256, 1_024, 4_096];
 
-    /// Notes a message that joins the end of a queue of this length, so that a flood has a profile before it is measured.
+    /// Notes a message that joins the end of a queue of this length, so that a flood has a profile before it
+    /// is measured.
     pub(super) fn extend(&mut self, length: f64, due_at: Timestamp) {
         if Self::RANKS.get(self.0.len()).is_some_and(|rank| length >= f64::from(*rank)) {
             self.0.push(due_at);
         }
     }
 
-    /// A due time that puts a message at about `rank` among `length` messages, of which the last became due `now`.
+    /// A due time that puts a message at about `rank` among `length` messages, of which the last became due
+    /// `now`.
     pub(super) fn time_at(&self, rank: f64, length: f64, now: Timestamp) -> Option<Timestamp> {
         let points = Self::RANKS.into_iter().map(f64::from).zip(self.0.iter().copied());
         let (first_rank, first) = points.clone().rfind(|(known, _)| *known <= rank)?;

@@ -1,4 +1,5 @@
-//! What one node knows about the queue of one target, and what it decides for each new message: its limits and its position.
+//! What one node knows about the queue of one target, and what it decides for each new message: its limits
+//! and its position.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +9,15 @@ use crate::message::{NewMessage, Priority};
 use crate::port::{Backlog, BacklogLimits, BacklogSize};
 use crate::time::Timestamp;
 
-/// As the virtual time of a message with an ordering key: it goes before all others once it is the head of its key. With any other
-/// time, a new head gets no further than the due time of the first message, which a whole flood may share.
+/// As the virtual time of a message with an ordering key: it goes before all others once it is the head of
+/// its key. With any other time, a new head gets no further than the due time of the first message, which a
+/// whole flood may share.
 pub const FRONT_OF_QUEUE: Timestamp = Timestamp::EPOCH;
 
 /// Up to this rank, a message counts as being at the front.
 const MAX_FRONT_RANK: f64 = 100.0;
-/// A message stays at the end unless it would pass this many others, and a quarter of all. So flows of similar size keep the
-/// order of their arrival.
+/// A message stays at the end unless it would pass this many others, and a quarter of all. So flows of
+/// similar size keep the order of their arrival.
 const MIN_PASSED: f64 = 8.0;
 /// A queue that changes is sampled again after this many measurements.
 const MEASUREMENTS_PER_SAMPLE: u32 = 10;
@@ -59,8 +61,8 @@ struct Changes {
 /// The fair queue of one target.
 #[derive(Debug, Default)]
 pub struct FairQueue {
-    /// What each flow would have left if it had got exactly its share. One that has got more still has that here, which moves its
-    /// next messages back. So small flows cannot starve a flood.
+    /// What each flow would have left if it had got exactly its share. One that has got more still has that
+    /// here, which moves its next messages back. So small flows cannot starve a flood.
     ideal: BTreeMap<Priority, Shares>,
     /// What each flow has in the store.
     stored: Shares,
@@ -72,8 +74,8 @@ pub struct FairQueue {
     load: Load,
     /// What has arrived since the last measurement began.
     new_load: Load,
-    /// What was scheduled in the interval before that. Its write may have ended after the measurement, and counting it twice refuses
-    /// nothing.
+    /// What was scheduled in the interval before that. Its write may have ended after the measurement, and
+    /// counting it twice refuses nothing.
     recently_scheduled: BacklogSize,
     /// How many messages have arrived since it ended.
     arrivals: u64,
@@ -95,8 +97,8 @@ impl FairQueue {
         }
     }
 
-    /// Chooses the position of a due message that has to wait; `None` is the end of the queue. `due_at` is its time there, by the
-    /// store's clock.
+    /// Chooses the position of a due message that has to wait; `None` is the end of the queue. `due_at` is
+    /// its time there, by the store's clock.
     pub fn place(&mut self, message: &NewMessage, due_at: Timestamp) -> Option<Placement> {
         let flow = FlowId::of(message);
         let ideal = self.ideal.entry(message.priority).or_default();
@@ -120,8 +122,8 @@ impl FairQueue {
         (virtual_time < due_at).then_some(Placement { virtual_time, is_at_front: rank <= MAX_FRONT_RANK })
     }
 
-    /// The limits on all open messages of the target, up to which it takes this one. Without a `scheduled_limit`, scheduled messages
-    /// count like others.
+    /// The limits on all open messages of the target, up to which it takes this one. Without a
+    /// `scheduled_limit`, scheduled messages count like others.
     pub fn limits_for(
         &self,
         message: &NewMessage,
@@ -134,8 +136,8 @@ impl FairQueue {
             return limits.plus(extra_room.unwrap_or_default());
         };
 
-        // Scheduled messages that have become due count towards their own limit until they end. They fill the backlog, too, but
-        // never its extra room.
+        // Scheduled messages that have become due count towards their own limit until they end. They fill the
+        // backlog, too, but never its extra room.
         let became_due = self.load.others.scaled(self.scheduled_fraction);
         if message.is_scheduled(now) {
             let others = self.load.others.minus(became_due).plus(self.new_load.others);
@@ -153,8 +155,8 @@ impl FairQueue {
         self.load.scheduled.plus(new.at_most(limit.minus(self.load.scheduled)))
     }
 
-    /// By how much a small flow may exceed the limits. The tenants of a large sender get only half of the room, so that the rest
-    /// stays for other senders.
+    /// By how much a small flow may exceed the limits. The tenants of a large sender get only half of the
+    /// room, so that the rest stays for other senders.
     fn extra_room(&self, flow: &FlowId, limits: BacklogLimits) -> Option<BacklogSize> {
         // No single flow gets more than half of its room.
         let is_small = |standing: Standing, room: f64| {
@@ -181,7 +183,8 @@ impl FairQueue {
             Load { scheduled: self.load.scheduled.plus(earlier), others: self.load.others.plus(others) };
     }
 
-    /// Takes the place of [`Self::record`] if the stored queue is nearly empty. Returns whether anything is left to remember.
+    /// Takes the place of [`Self::record`] if the stored queue is nearly empty. Returns whether anything is
+    /// left to remember.
     pub fn record_empty(&mut self) -> bool {
         // The first batch of a flood may still have been on its way to the store.
         if self.backlog.is_none() && self.arrivals > 0 && !self.was_found_empty {
@@ -203,8 +206,9 @@ impl FairQueue {
         measurement.waiting() > 0.0 && (!self.explains(measurement) || is_outdated)
     }
 
-    /// Whether the model still describes the queue. It knows less than half after a start, after scheduled messages have become due,
-    /// or if other nodes accept most. And it cannot tell whose messages were cancelled or have expired.
+    /// Whether the model still describes the queue. It knows less than half after a start, after scheduled
+    /// messages have become due, or if other nodes accept most. And it cannot tell whose messages were
+    /// cancelled or have expired.
     fn explains(&self, measurement: &Measurement) -> bool {
         let Changes { ended, delivered, .. } = self.changes(&measurement.backlog);
         let is_purged = ended - delivered >= MIN_PASSED.max(ended / 10.0);
@@ -251,8 +255,8 @@ impl FairQueue {
         self.arrivals = 0;
     }
 
-    /// How many messages have ended since the last measurement. A node that sees a third of the arrivals counts a third of them:
-    /// otherwise a flow that uses all nodes would look small to each.
+    /// How many messages have ended since the last measurement. A node that sees a third of the arrivals
+    /// counts a third of them: otherwise a flow that uses all nodes would look small to each.
     fn served(&self, backlog: &Backlog) -> f64 {
         let Changes { accepted, ended, .. } = self.changes(backlog);
         let seen = if accepted > 0.0 { self.arrivals as f64 / accepted } else { 1.0 };

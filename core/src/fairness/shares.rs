@@ -1,5 +1,5 @@
-//! How many waiting messages each flow has, in a queue that serves all senders in turn, and each sender's tenants in turn. This is
-//! hierarchical processor sharing, so the counts are fractions.
+//! How many waiting messages each flow has, in a queue that serves all senders in turn, and each sender's
+//! tenants in turn. This is hierarchical processor sharing, so the counts are fractions.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -263,7 +263,8 @@ fn a_small_flow_that_could_use_the_whole_capacity_does_not_starve_a_flood() {
         }
 
         let flood = count(&delivered, "shop/flood");
-        // Once it has had its share, it waits for a whole batch, and sends nothing meanwhile. So the flood can get more than half.
+        // Once it has had its share, it waits for a whole batch, and sends nothing meanwhile. So the flood
+        // can get more than half.
         assert!((3_500..8_000).contains(&flood), "{nodes} nodes: {flood} of 10,000");
     }
 }

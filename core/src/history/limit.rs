@@ -2,7 +2,8 @@
 
 use crate::control::State;
 
-/// The most space that is left for the write-ahead log, the end of the Raft log, and what arrives between two checks.
+/// The most space that is left for the write-ahead log, the end of the Raft log, and what arrives between two
+/// checks.
 const MAX_MARGIN: u64 = 512 << 20;
 
 /// The volume of a node's data folder. Neither figure includes the space that has to stay free.
@@ -20,8 +21,8 @@ impl Volume {
         self.usable_bytes / 5 * 2
     }
 
-    /// The largest database with which the node still accepts messages. `None` if it refuses them even with an empty one,
-    /// so that deleting history does not help.
+    /// The largest database with which the node still accepts messages. `None` if it refuses them even with
+    /// an empty one, so that deleting history does not help.
     fn capacity(self) -> Option<u64> {
         (self.available_bytes > 0).then(|| self.available_bytes - MAX_MARGIN.min(self.available_bytes / 4))
     }

@@ -65,9 +65,9 @@ fn check_closed(closed: &Closed, clock: Timestamp) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the step from `before` to `after` at the state's time `clock`. The epoch never goes back, and each change of the
-/// state, mode, settings or successes takes a new one. A running lease changes its holder only by way of another state, and
-/// only enough probes or an operator close a breaker.
+/// Checks the step from `before` to `after` at the state's time `clock`. The epoch never goes back, and each
+/// change of the state, mode, settings or successes takes a new one. A running lease changes its holder only
+/// by way of another state, and only enough probes or an operator close a breaker.
 pub fn breaker_step(before: &Record, after: &Record, clock: Timestamp) -> Result<(), String> {
     ensure(before.epoch <= after.epoch, || {
         format!("epoch went back from {} to {}", before.epoch, after.epoch)

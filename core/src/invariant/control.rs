@@ -97,8 +97,9 @@ fn service(state: &State, service: &Service) -> Result<(), String> {
     })
 }
 
-/// Checks that time and revision never go back, that no node id is assigned twice, and that breakers and transactions change
-/// in order. Cheap: compares a few numbers, and the breakers and transactions that changed.
+/// Checks that time and revision never go back, that no node id is assigned twice, and that breakers and
+/// transactions change in order. Cheap: compares a few numbers, and the breakers and transactions that
+/// changed.
 pub fn control_step(before: &State, after: &State) -> Result<(), String> {
     ensure(before.clock <= after.clock, || {
         format!("clock went back from {} to {}", before.clock, after.clock)

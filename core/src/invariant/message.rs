@@ -1,4 +1,5 @@
-//! Invariants of every message in a store, at any time and from one command to the next, and of the counters of a store.
+//! Invariants of every message in a store, at any time and from one command to the next, and of the counters
+//! of a store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -95,7 +96,8 @@ pub fn backlog(backlog: &Backlog) -> Result<(), String> {
     ensure(most <= *accepted_total, || format!("{most} of {accepted_total} are open or delivered"))
 }
 
-/// Checks that the counters match the messages. Goes through all messages; delivered ones may have been pruned.
+/// Checks that the counters match the messages. Goes through all messages; delivered ones may have been
+/// pruned.
 pub fn backlogs(messages: &[StoredMessage], counters: &BTreeMap<ServiceName, Backlog>) -> Result<(), String> {
     let mut counted: BTreeMap<&ServiceName, Backlog> = BTreeMap::new();
     for stored in messages {

@@ -98,8 +98,8 @@ const fn rank(status: Status) -> u8 {
     }
 }
 
-/// Checks the step from `before` to `after`. No transaction goes back, no decision changes, and no participant joins once the
-/// others vote.
+/// Checks the step from `before` to `after`. No transaction goes back, no decision changes, and no
+/// participant joins once the others vote.
 pub fn transaction_step(before: &Transaction, after: &Transaction) -> Result<(), String> {
     let was = before.status();
     let is = after.status();
@@ -149,7 +149,8 @@ fn check_enlistment(
     holds(joined == (before.version < after.version), "a new version without a change, or the reverse")
 }
 
-/// Checks the step from one entry to the next, at the state's time `clock`. Cheap: looks only at what has changed.
+/// Checks the step from one entry to the next, at the state's time `clock`. Cheap: looks only at what has
+/// changed.
 pub fn transactions_step(
     before: &Transactions,
     after: &Transactions,

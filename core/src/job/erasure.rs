@@ -1,5 +1,5 @@
-//! Reads what a job erases: first the messages, then the sagas. A saga is found by its steps, because it holds their contents
-//! before and after their messages exist.
+//! Reads what a job erases: first the messages, then the sagas. A saga is found by its steps, because it
+//! holds their contents before and after their messages exist.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

@@ -50,7 +50,8 @@ impl Exclusion {
             Action::Cancel => {
                 return (message.saga().is_some() && spec.selector.ids.is_empty()).then_some(Self::SagaStep);
             }
-            // It has counted those that were erased at its start. It must get to the later ones to count them.
+            // It has counted those that were erased at its start. It must get to the later ones to count
+            // them.
             Action::Backfill if message.erased_at().is_some_and(|at| at <= now) => return Some(Self::Erased),
             Action::Backfill => {
                 return message.expires_at.is_some_and(|end| end <= now).then_some(Self::Expired);

@@ -1,9 +1,9 @@
-//! The order in which a job sends messages with ordering keys: that in which they first joined their keys. A job that cancels takes
-//! them in reverse, so that the target gets the beginning of each key without a gap.
+//! The order in which a job sends messages with ordering keys: that in which they first joined their keys. A
+//! job that cancels takes them in reverse, so that the target gets the beginning of each key without a gap.
 //!
-//! Ids do not show it. They follow the clocks of the nodes, and a held message joins its key only at its release. But the two
-//! orders are similar. So the job remembers only the range of places in each span of ids, and reads the few spans again that can
-//! hold the next page.
+//! Ids do not show it. They follow the clocks of the nodes, and a held message joins its key only at its
+//! release. But the two orders are similar. So the job remembers only the range of places in each span of
+//! ids, and reads the few spans again that can hold the next page.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

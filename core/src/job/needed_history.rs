@@ -6,10 +6,12 @@ use super::{Action, Jobs};
 use crate::id::{MessageId, ServiceName};
 use crate::time::Timestamp;
 
-/// A backfill also takes what was fanned out just after its start, by a node that did not know of the subscription yet.
+/// A backfill also takes what was fanned out just after its start, by a node that did not know of the
+/// subscription yet.
 const FAN_OUT_LAG: Duration = Duration::from_secs(60);
 
-/// Holds all messages of one job. It may hold others, too: only the conditions that need no further read count here.
+/// Holds all messages of one job. It may hold others, too: only the conditions that need no further read
+/// count here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryRange {
     /// For this target; any if `None`.

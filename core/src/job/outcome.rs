@@ -16,8 +16,8 @@ pub enum ItemOutcome {
     Postponed,
 }
 
-/// How a message of the current page was dealt with; `None` if it is still to be done. For a replay, a letter that has died again
-/// counts as done, because it was sent again.
+/// How a message of the current page was dealt with; `None` if it is still to be done. For a replay, a letter
+/// that has died again counts as done, because it was sent again.
 #[must_use]
 pub fn prior_outcome(action: Action, item: JobItem, now: Option<&Record>) -> Option<ItemOutcome> {
     // The item of an erasure may be a saga, and a backfill counts a missing publication as failed.
@@ -36,7 +36,8 @@ pub fn prior_outcome(action: Action, item: JobItem, now: Option<&Record>) -> Opt
         }
         // Something else happened to it first.
         (Action::Discard | Action::Cancel, _) => Some(ItemOutcome::Skipped),
-        // Trying again is safe: the store recognises the new message by its key or id, and an erasure changes nothing twice.
+        // Trying again is safe: the store recognises the new message by its key or id, and an erasure changes
+        // nothing twice.
         (Action::Resend | Action::Erase | Action::Backfill, _) => None,
     }
 }

@@ -126,8 +126,8 @@ pub struct JobCursor {
     pub after: Option<MessageId>,
 }
 
-/// The targets that a job has passed over because their backlogs were full, each with its own cursor, or `None` once it is done.
-/// The job's common cursor skips the messages of all of them.
+/// The targets that a job has passed over because their backlogs were full, each with its own cursor, or
+/// `None` once it is done. The job's common cursor skips the messages of all of them.
 pub type DeferredTargets = BTreeMap<ServiceName, Option<JobCursor>>;
 
 /// A bulk job and its progress, as the control state holds it.
@@ -162,7 +162,8 @@ pub struct Job {
 pub struct JobProgress {
     /// The job.
     pub job: JobId,
-    /// The job's sequence number when the page was noted. A report about another page has no effect, so it is safe to repeat one.
+    /// The job's sequence number when the page was noted. A report about another page has no effect, so it is
+    /// safe to repeat one.
     pub sequence: u64,
     /// When, in the time of the message store.
     pub at: Timestamp,

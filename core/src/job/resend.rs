@@ -14,7 +14,8 @@ use crate::time::Timestamp;
 /// The caller that the idempotency keys of these messages belong to.
 const CALLER: &str = "message-hub/jobs";
 
-/// The new message, with this id, time and maximum age. Its key makes the store accept it only once for each job.
+/// The new message, with this id, time and maximum age. Its key makes the store accept it only once for each
+/// job.
 ///
 /// # Errors
 /// The old metadata is not a JSON object.

@@ -22,7 +22,8 @@ pub const MAX_PER_SECOND: u32 = 10_000;
 const MAX_TEXT_BYTES: usize = 255;
 /// Longest text of an exact cause, in bytes.
 const MAX_CAUSE_BYTES: usize = 1_024;
-/// By how much the clocks of two nodes may differ. A job never takes a message twice, whatever the clocks say.
+/// By how much the clocks of two nodes may differ. A job never takes a message twice, whatever the clocks
+/// say.
 pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
 /// What is done with each message.
@@ -73,8 +74,8 @@ impl Action {
         matches!(self, Self::Cancel) || self.fills_backlog()
     }
 
-    /// The states of messages that it can apply to. If the job names no state, it is for the first of them, as many as the number
-    /// says.
+    /// The states of messages that it can apply to. If the job names no state, it is for the first of them,
+    /// as many as the number says.
     const fn statuses(self) -> (&'static [Status], usize) {
         match self {
             Self::Replay | Self::Discard => (&[Status::DeadLetter], 1),
@@ -102,11 +103,13 @@ pub struct Selector {
     pub status: Option<Status>,
     /// Dead for this reason.
     pub reason: Option<Arc<str>>,
-    /// The last error, its class, or the target's reason for a dead letter contains this text, in upper or lower case.
+    /// The last error, its class, or the target's reason for a dead letter contains this text, in upper or
+    /// lower case.
     pub error_contains: Option<Arc<str>>,
     /// With exactly this last error; empty for none. Only for dead letters.
     pub error: Option<Arc<str>>,
-    /// With exactly this [reason of the target](Record::target_reason); empty for none. Only for dead letters.
+    /// With exactly this [reason of the target](Record::target_reason); empty for none. Only for dead
+    /// letters.
     pub target_reason: Option<Arc<str>>,
     /// The target's last answer had this HTTP status.
     pub http_status: Option<u16>,
@@ -118,7 +121,8 @@ pub struct Selector {
     pub ids: Arc<[MessageId]>,
     /// With this correlation id. Only for [`Action::Erase`].
     pub correlation_id: Option<Arc<str>>,
-    /// Whether `target` is a topic, and stands for the copies of its publications, too. Only for [`Action::Erase`].
+    /// Whether `target` is a topic, and stands for the copies of its publications, too. Only for
+    /// [`Action::Erase`].
     pub with_copies: bool,
     /// The service that lacks the publications of `target`. Only for [`Action::Backfill`].
     pub subscriber: Option<ServiceName>,
@@ -137,7 +141,8 @@ pub struct JobSpec {
     pub by: Arc<str>,
     /// Why, in the same form as `by`.
     pub reason: Option<Arc<str>>,
-    /// When it was started, by the clock of the message store. Messages that died or were accepted later are not part of it.
+    /// When it was started, by the clock of the message store. Messages that died or were accepted later are
+    /// not part of it.
     pub started_at: Timestamp,
 }
 
@@ -207,7 +212,8 @@ impl JobSpec {
         ensure(self.reason.as_deref().is_none_or(is_valid_comment), "/reason", remark.into())
     }
 
-    /// An erasure takes only conditions that hold alike for a publication and its copies, and that a saga can meet.
+    /// An erasure takes only conditions that hold alike for a publication and its copies, and that a saga can
+    /// meet.
     fn check_erasure(&self) -> Result<(), FieldError> {
         let selector = &self.selector;
         let refuse = |name: &str, detail: &str| Err(FieldError::invalid(format!("/filter/{name}"), detail));
@@ -262,8 +268,8 @@ impl JobSpec {
             sender: selector.sender.clone(),
             message_type: selector.message_type.clone(),
             tenant: selector.tenant.clone(),
-            // The times of a job for dead letters are times of death. A letter that died after a time may have been created
-            // before it.
+            // The times of a job for dead letters are times of death. A letter that died after a time may
+            // have been created before it.
             created_after: selector.after.filter(|_| is_created),
             created_before: selector.before.map(|before| before.plus(MAX_CLOCK_SKEW)),
             dead_reason: selector.reason.as_deref().and_then(|reason| reason.parse().ok()),
@@ -314,7 +320,8 @@ impl JobSpec {
         let selector = &self.selector;
 
         if self.action == Action::Backfill {
-            // The fan-out learns of the subscription later than this. What it has served since then names the subscriber.
+            // The fan-out learns of the subscription later than this. What it has served since then names the
+            // subscriber.
             Timestamp::MAX
         } else if selector.before.is_some() || !selector.ids.is_empty() {
             // A request that bounds the set itself does not depend on the clock of the node that took it.
@@ -324,7 +331,8 @@ impl JobSpec {
         }
     }
 
-    /// The time that `after` and `before` are compared with: when the letter died, or the message was accepted.
+    /// The time that `after` and `before` are compared with: when the letter died, or the message was
+    /// accepted.
     pub(super) fn time_of(action: Action, record: &Record) -> Timestamp {
         let died = record.processed_at.filter(|_| action.is_for_dead_letters());
         died.unwrap_or(record.message.created_at)
@@ -332,7 +340,8 @@ impl JobSpec {
 }
 
 impl Selector {
-    /// Its conditions, for the audit log. No erasure reaches that, so it has none of a target's words, which may quote a content.
+    /// Its conditions, for the audit log. No erasure reaches that, so it has none of a target's words, which
+    /// may quote a content.
     pub fn describe(&self) -> String {
         fn text(value: Option<impl ToString>) -> Option<String> {
             value.map(|value| value.to_string())

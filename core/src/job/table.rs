@@ -66,7 +66,8 @@ impl Jobs {
         self.get(id).is_some_and(|job| job.ended_at.is_none())
     }
 
-    /// The shortest backoff of a message. A running attempt cannot be cancelled, so the retry must wait for a job that may want to.
+    /// The shortest backoff of a message. A running attempt cannot be cancelled, so the retry must wait for a
+    /// job that may want to.
     #[must_use]
     pub fn min_backoff(&self, target: &ServiceName, created_at: Timestamp) -> Duration {
         let may_cancel = |spec: &JobSpec| {

@@ -3,8 +3,8 @@
 use super::Rate;
 use super::rate::MAX_PERMITS;
 
-/// The time, in nanoseconds of some steady clock, at which all permits are saved up again. If it is zero or has passed, they
-/// already are.
+/// The time, in nanoseconds of some steady clock, at which all permits are saved up again. If it is zero or
+/// has passed, they already are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Gcra(u64);
 
@@ -15,8 +15,8 @@ impl Gcra {
         self.0 <= now
     }
 
-    /// Nanoseconds until all permits are saved up. Zero if it is more than any demand can have caused: the clock was set
-    /// back, or the rate changed, and neither may lock anybody out.
+    /// Nanoseconds until all permits are saved up. Zero if it is more than any demand can have caused: the
+    /// clock was set back, or the rate changed, and neither may lock anybody out.
     #[must_use]
     pub fn debt(self, rate: Rate, now: u64) -> u64 {
         let most = rate.interval_nanos().saturating_mul(rate.burst().max(MAX_PERMITS).into());
@@ -24,8 +24,8 @@ impl Gcra {
         if debt > most { 0 } else { debt }
     }
 
-    /// Whether this many permits are available. A demand for more than the meter can ever hold passes when the meter is full. It
-    /// is then overdrawn, so that the rate is kept and no caller is refused forever.
+    /// Whether this many permits are available. A demand for more than the meter can ever hold passes when
+    /// the meter is full. It is then overdrawn, so that the rate is kept and no caller is refused forever.
     #[must_use]
     pub fn has(self, permits: u32, rate: Rate, now: u64) -> bool {
         self.wait_nanos(permits, rate, now) == 0

@@ -1,4 +1,5 @@
-//! Limits: the rates of messages with the pure decision over one request's demands, and what all callers share.
+//! Limits: the rates of messages with the pure decision over one request's demands, and what all callers
+//! share.
 
 mod decide;
 mod gcra;

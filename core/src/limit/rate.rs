@@ -13,15 +13,16 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// A permit every `interval`, with up to `burst` of them saved. Zero counts as one (nanosecond or permit).
+    /// A permit every `interval`, with up to `burst` of them saved. Zero counts as one (nanosecond or
+    /// permit).
     #[must_use]
     pub fn every(interval: Duration, burst: u32) -> Self {
         let interval = u64::try_from(interval.as_nanos()).unwrap_or(u64::MAX);
         Self { interval: interval.max(1), burst: burst.max(1) }
     }
 
-    /// `permits` a second, with up to `burst` of them saved (one second's worth if 0). `None`, for no limit, if `permits` is
-    /// 0.
+    /// `permits` a second, with up to `burst` of them saved (one second's worth if 0). `None`, for no limit,
+    /// if `permits` is 0.
     #[must_use]
     pub fn per_second(permits: u32, burst: u32) -> Option<Self> {
         let interval = 1_000_000_000_u64.checked_div(permits.into())?;

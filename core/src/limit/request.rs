@@ -73,11 +73,12 @@ pub struct PermitDemand {
     pub permits: u32,
 }
 
-/// Everything that one request asks for. It is decided in one step: no other request comes in between, and a refused demand
-/// costs nothing.
+/// Everything that one request asks for. It is decided in one step: no other request comes in between, and a
+/// refused demand costs nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LimitRequest {
-    /// The caller's permits, for all messages of the request. The caller pays only for messages whose targets have permits.
+    /// The caller's permits, for all messages of the request. The caller pays only for messages whose targets
+    /// have permits.
     pub caller: Option<PermitDemand>,
     /// The targets' permits, each target once.
     pub targets: Vec<PermitDemand>,

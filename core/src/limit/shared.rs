@@ -1,4 +1,5 @@
-//! Limits that all callers share. Light users get room above such a limit, so that no heavy one can shut them out.
+//! Limits that all callers share. Light users get room above such a limit, so that no heavy one can shut them
+//! out.
 
 use std::sync::Arc;
 
@@ -25,7 +26,8 @@ impl OwnerUsage {
         self.by_owner.iter().map(|(owner, amount)| (&**owner, *amount)).max_by_key(|(_, amount)| *amount)
     }
 
-    /// Whether `amount` more fits. For an `owner` that stays within a tenth of the limit, that is half as much again.
+    /// Whether `amount` more fits. For an `owner` that stays within a tenth of the limit, that is half as
+    /// much again.
     #[must_use]
     pub fn has_room(&self, limit: usize, owner: Option<&str>, amount: usize) -> bool {
         let is_light = |owner| self.by_owner.get(owner).unwrap_or(&0) + amount <= limit.div_ceil(10);

@@ -30,8 +30,8 @@ pub struct Invitation {
 /// How the operator told the node to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BootstrapMode {
-    /// Initialise a cluster, unless an existing one expects this node. Wait this long to find out: members call every address
-    /// that they know twice a second.
+    /// Initialise a cluster, unless an existing one expects this node. Wait this long to find out: members
+    /// call every address that they know twice a second.
     Init(Duration),
     /// Form a cluster of this many nodes.
     Expect {
@@ -110,7 +110,8 @@ pub fn next_step(state: &BootstrapState) -> BootstrapStep {
     }
 }
 
-/// A cluster misses a member at this address: this node's data folder was lost, or its address belonged to another node.
+/// A cluster misses a member at this address: this node's data folder was lost, or its address belonged to
+/// another node.
 fn on_invitation(state: &BootstrapState, invitation: &Invitation) -> BootstrapStep {
     // Earlier versions keep quotes and invisible characters around the name.
     if value(&invitation.name) == state.name {

@@ -1,5 +1,5 @@
-//! How fit a node is to lead, and when it hands over to another. Nodes are only compared with each other, so a fault that all of
-//! them share moves no leadership.
+//! How fit a node is to lead, and when it hands over to another. Nodes are only compared with each other, so
+//! a fault that all of them share moves no leadership.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,7 +54,8 @@ impl Impairment {
         }
     }
 
-    /// For how long another node must be better off. Nodes notice the start and the end of a shared fault at different times.
+    /// For how long another node must be better off. Nodes notice the start and the end of a shared fault at
+    /// different times.
     const fn grace_period(self) -> Duration {
         match self {
             Self::LowDisk | Self::Draining => Duration::ZERO,
@@ -91,7 +92,8 @@ mod tests {
     use super::Impairment::{Draining, LowDisk, NoDatabase, Stalled};
     use super::*;
 
-    /// `states` gives the impairments of the nodes 1 to 3 in each second. Returns when node 1 first hands over, and to which nodes.
+    /// `states` gives the impairments of the nodes 1 to 3 in each second. Returns when node 1 first hands
+    /// over, and to which nodes.
     fn first_handover(states: impl Fn(i64) -> [Option<Impairment>; 3]) -> Option<(i64, Vec<NodeId>)> {
         let mut successors = Successors::default();
         (0..60).find_map(|second| {

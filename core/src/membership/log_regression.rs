@@ -1,5 +1,6 @@
-//! What a node tells another one that has just started, and whose folder may be an old copy: how far that node's log must
-//! reach before its vote is safe. The answer covers every committed entry that the answering node has or has heard of.
+//! What a node tells another one that has just started, and whose folder may be an old copy: how far that
+//! node's log must reach before its vote is safe. The answer covers every committed entry that the answering
+//! node has or has heard of.
 
 /// The position of an entry in a log. Positions compare as the ends of logs do in an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,13 +30,14 @@ pub enum Role {
     Learner,
 }
 
-/// The position that the asking node's log must reach. `committed` is the last entry that the answering node knows to be
-/// committed, even if its own log ends earlier.
+/// The position that the asking node's log must reach. `committed` is the last entry that the answering node
+/// knows to be committed, even if its own log ends earlier.
 #[must_use]
 pub fn required_position(role: Role, committed: Option<LogPosition>) -> Option<LogPosition> {
     match role {
-        // The commit index of a new leader lags until it commits an entry of its own. With the leader's term, the position lies
-        // after all entries of earlier terms. An entry that is matched may still be committed with that acknowledgement.
+        // The commit index of a new leader lags until it commits an entry of its own. With the leader's term,
+        // the position lies after all entries of earlier terms. An entry that is matched may still be
+        // committed with that acknowledgement.
         Role::Leader { leader, matched } => {
             let index = committed.map_or(0, |committed| committed.index);
             Some(LogPosition { leader, index }).max(matched)

@@ -44,8 +44,8 @@ pub struct CatchUpTracker {
 }
 
 impl CatchUpTracker {
-    /// Returns the nodes that both this check and the previous one found caught up. Call this once in each check, even while this
-    /// node does not lead, because the results of an earlier leadership do not count.
+    /// Returns the nodes that both this check and the previous one found caught up. Call this once in each
+    /// check, even while this node does not lead, because the results of an earlier leadership do not count.
     pub fn observe(&mut self, found: BTreeSet<u64>) -> BTreeSet<u64> {
         let twice = found.intersection(&self.last).copied().collect();
         self.last = found;
@@ -75,10 +75,11 @@ pub fn next_change(view: &MembershipView) -> Option<MembershipChange> {
     gone.map(|id| MembershipChange::Remove(*id))
 }
 
-/// The nodes that should vote. A newcomer takes the vote of a node that is no longer wanted, or else of one that has been
-/// silent for a long time. It adds a voter only while all voters answer: however often nodes are replaced, this does not
-/// increase the number of voters, and a majority of them is alive. A node that is no longer wanted keeps its vote until its
-/// successor has caught up; only a node that is removed from the cluster loses its vote at once.
+/// The nodes that should vote. A newcomer takes the vote of a node that is no longer wanted, or else of one
+/// that has been silent for a long time. It adds a voter only while all voters answer: however often nodes
+/// are replaced, this does not increase the number of voters, and a majority of them is alive. A node that is
+/// no longer wanted keeps its vote until its successor has caught up; only a node that is removed from the
+/// cluster loses its vote at once.
 fn desired_voters(view: &MembershipView) -> BTreeSet<u64> {
     let is_member = |id: &&u64| view.members.contains_key(id);
     let mut voters: BTreeSet<u64> = view.voters.iter().filter(is_member).copied().collect();
@@ -120,9 +121,10 @@ pub struct AddressView<'a> {
 /// How late a leader may notice a silence or a newcomer.
 const DETECTION_LAG: Duration = Duration::from_secs(5);
 
-/// Members that a newcomer has replaced: a node whose data folder was emptied comes back as a new member at the old address.
-/// Only one of the two votes: the old member until the newcomer has caught up, and then the newcomer. A member that joined
-/// before the silence and moved to the silent member's address replaces nobody.
+/// Members that a newcomer has replaced: a node whose data folder was emptied comes back as a new member at
+/// the old address. Only one of the two votes: the old member until the newcomer has caught up, and then the
+/// newcomer. A member that joined before the silence and moved to the silent member's address replaces
+/// nobody.
 #[must_use]
 pub fn superseded(view: AddressView<'_>) -> BTreeSet<u64> {
     let AddressView { members, reachable, voters, displaced, joined } = view;
@@ -136,8 +138,8 @@ pub fn superseded(view: AddressView<'_>) -> BTreeSet<u64> {
     gone.filter(|(id, silent, address)| is_there(id, *silent, address)).map(|(id, ..)| *id).collect()
 }
 
-/// The nodes to remove for good among those that have long been dead: voters, if the cluster tolerates more failures without
-/// them and still has a majority to decide it, and nodes whose vote another node has taken.
+/// The nodes to remove for good among those that have long been dead: voters, if the cluster tolerates more
+/// failures without them and still has a majority to decide it, and nodes whose vote another node has taken.
 #[must_use]
 pub fn to_remove(
     members: &BTreeSet<u64>,

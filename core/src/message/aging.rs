@@ -1,8 +1,9 @@
-//! Priority aging among the waiting messages of one target. Higher priorities go first, but every message rises by one priority
-//! for each [`AGING_INTERVAL`] that it has waited: so none waits for ever, however many others come after it.
+//! Priority aging among the waiting messages of one target. Higher priorities go first, but every message
+//! rises by one priority for each [`AGING_INTERVAL`] that it has waited: so none waits for ever, however many
+//! others come after it.
 //!
-//! Stores keep the messages of each priority in the order in which they became due. The first message of each priority is
-//! therefore enough to decide, and a backlog is never sorted.
+//! Stores keep the messages of each priority in the order in which they became due. The first message of each
+//! priority is therefore enough to decide, and a backlog is never sorted.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -10,8 +11,8 @@ use std::time::Duration;
 use super::Priority;
 use crate::time::Timestamp;
 
-/// How long a message waits before it rises by one priority. A full backlog is usually gone sooner, so its messages do not get in
-/// the way of urgent ones.
+/// How long a message waits before it rises by one priority. A full backlog is usually gone sooner, so its
+/// messages do not get in the way of urgent ones.
 pub const AGING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Messages of one priority, by the time at which they became due.
@@ -25,8 +26,9 @@ pub struct PriorityRange {
     pub until: Timestamp,
 }
 
-/// The ranges to take the messages that are due `now` from, in this order. `first` says when the first waiting message of each
-/// priority became due. No message is in two ranges. With an `aging_interval` of zero, priorities are strict.
+/// The ranges to take the messages that are due `now` from, in this order. `first` says when the first
+/// waiting message of each priority became due. No message is in two ranges. With an `aging_interval` of
+/// zero, priorities are strict.
 #[must_use]
 pub fn priority_ranges(
     first: &[(Priority, Timestamp)],

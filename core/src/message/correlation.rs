@@ -10,7 +10,8 @@ use super::{Limits, NewMessage};
 use crate::schedule;
 
 impl NewMessage {
-    /// The sender has not chosen this id, so one that is invalid, or for which the metadata has no room, is left out.
+    /// The sender has not chosen this id, so one that is invalid, or for which the metadata has no room, is
+    /// left out.
     pub fn inherit_correlation_id(&mut self, id: &str, limits: &Limits) {
         if self.correlation_id.is_some() || !(1..=MAX_LABEL_CHARS).contains(&id.chars().count()) {
             return;

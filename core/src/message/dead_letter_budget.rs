@@ -1,4 +1,5 @@
-//! Shares the limit on bytes of dead letters among their targets. Pure: the caller reads the sizes from the store.
+//! Shares the limit on bytes of dead letters among their targets. Pure: the caller reads the sizes from the
+//! store.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -6,17 +7,20 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::id::{MessageId, ServiceName};
 use crate::port::RetentionCutoff;
 
-/// Finds the dead letters to delete: while they exceed the limit, the target with the most bytes loses its oldest.
+/// Finds the dead letters to delete: while they exceed the limit, the target with the most bytes loses its
+/// oldest.
 ///
-/// It computes that from the other end, in one pass and with one page of each target in memory. It keeps letters from the newest
-/// on, always for the target that then has the fewest bytes, until the next one does not fit.
+/// It computes that from the other end, in one pass and with one page of each target in memory. It keeps
+/// letters from the newest on, always for the target that then has the fewest bytes, until the next one does
+/// not fit.
 #[derive(Debug)]
 pub struct DeadLetterBudget {
     /// The bytes that are not given to a letter yet.
     free: u64,
     /// Targets whose next page has to be read before anything else can be decided.
     unread: Vec<Target>,
-    /// The other targets that have letters left: by their bytes if their next letter is kept, and then by that letter.
+    /// The other targets that have letters left: by their bytes if their next letter is kept, and then by
+    /// that letter.
     ready: BTreeMap<(u64, Reverse<MessageId>), Target>,
 }
 
@@ -40,7 +44,8 @@ impl DeadLetterBudget {
         Self { free: limit, unread: targets.into_iter().map(target).collect(), ready: BTreeMap::new() }
     }
 
-    /// The page to read next: the dead letters of this target below this id. `None` once [`Self::cutoffs`] is known.
+    /// The page to read next: the dead letters of this target below this id. `None` once [`Self::cutoffs`] is
+    /// known.
     #[must_use]
     pub fn next_page(&self) -> Option<(&ServiceName, Option<MessageId>)> {
         self.unread.last().map(|target| (&target.name, target.oldest_kept))

@@ -111,7 +111,8 @@ impl NewMessage {
         }
     }
 
-    /// Completes the message of a request with what a sender cannot set, and with the tenant and the correlation id if it has none.
+    /// Completes the message of a request with what a sender cannot set, and with the tenant and the
+    /// correlation id if it has none.
     pub fn inherit_from(&mut self, original: &Message, derivation: Derivation) {
         let mut extras = derivation.extras(original);
         let own = self.extras.take().unwrap_or_default();

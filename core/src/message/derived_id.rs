@@ -1,4 +1,5 @@
-//! Ids that every node computes alike, so that a step which is repeated after a crash stores its message only once.
+//! Ids that every node computes alike, so that a step which is repeated after a crash stores its message only
+//! once.
 
 use std::time::Duration;
 
@@ -7,8 +8,8 @@ use sha2::{Digest, Sha256};
 use crate::id::MessageId;
 use crate::time::Timestamp;
 
-/// A UUIDv7 of `time` whose other bits come from the SHA-256 of `parts`. The message's `created_at` must be `time`, because
-/// partitions, pruning and lists go by the id.
+/// A UUIDv7 of `time` whose other bits come from the SHA-256 of `parts`. The message's `created_at` must be
+/// `time`, because partitions, pruning and lists go by the id.
 #[must_use]
 pub fn derived_id(time: Timestamp, parts: &[&[u8]]) -> MessageId {
     let millis = u64::try_from(time.as_millis()).unwrap_or(0);
@@ -27,8 +28,8 @@ pub(crate) fn hash_parts<const N: usize>(parts: &[impl AsRef<[u8]>]) -> [u8; N] 
     bytes
 }
 
-/// The `deliver_at` of a message with a derived id that is stored `now`. One that comes more than a second after its time is due
-/// from now on. Otherwise, it would look as if it had waited in its target's backlog.
+/// The `deliver_at` of a message with a derived id that is stored `now`. One that comes more than a second
+/// after its time is due from now on. Otherwise, it would look as if it had waited in its target's backlog.
 #[must_use]
 pub fn late_due_time(created_at: Timestamp, now: Timestamp) -> Option<Timestamp> {
     (now.since(created_at) > Duration::from_secs(1)).then_some(now)

@@ -1,5 +1,5 @@
-//! Parses a [`MessageInput`] and checks it against every limit. Both steps collect their errors, so that a client learns all its
-//! mistakes at once.
+//! Parses a [`MessageInput`] and checks it against every limit. Both steps collect their errors, so that a
+//! client learns all its mistakes at once.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -22,7 +22,8 @@ const UNSUPPORTED_FIELDS: [&str; 1] = ["schedule"];
 /// The longest `ordering_key`, in characters.
 const MAX_ORDERING_KEY_CHARS: usize = 128;
 
-/// How many fields are read. A message has fewer than 20, so one with more than this has a full list of errors before the rest.
+/// How many fields are read. A message has fewer than 20, so one with more than this has a full list of
+/// errors before the rest.
 const MAX_FIELDS: usize = 3 * FieldError::MAX_LISTED;
 
 /// Longest `ttl_seconds`: ten years.
@@ -52,8 +53,8 @@ impl From<MessageInput> for Draft {
 }
 
 impl Draft {
-    /// Parses a JSON object. Wrong types, unknown, repeated and unsupported fields are kept in [`Self::errors`]; an error
-    /// means that the text is not JSON at all.
+    /// Parses a JSON object. Wrong types, unknown, repeated and unsupported fields are kept in
+    /// [`Self::errors`]; an error means that the text is not JSON at all.
     pub fn parse(text: &str) -> Result<Self, JsonError> {
         let shape = json::scan_first(text, usize::MAX, MAX_FIELDS)?;
         let mut draft = Self { input: MessageInput::default(), depth: Some(shape.depth), errors: Vec::new() };
@@ -79,9 +80,10 @@ impl Draft {
         Ok(draft)
     }
 
-    /// Checks everything. `entry` is the new message's id, the current time, and the message's maximum age, which counts from
-    /// its first due time. `sender` is the caller's own service, used if the draft names none. The message has no trace and no
-    /// idempotency key yet: a key belongs to a caller and a body, which are not known here.
+    /// Checks everything. `entry` is the new message's id, the current time, and the message's maximum age,
+    /// which counts from its first due time. `sender` is the caller's own service, used if the draft names
+    /// none. The message has no trace and no idempotency key yet: a key belongs to a caller and a body, which
+    /// are not known here.
     ///
     /// # Errors
     /// What is wrong with it: the first [`FieldError::MAX_LISTED`] errors.
@@ -97,8 +99,8 @@ impl Draft {
         }
     }
 
-    /// Like [`Self::check`], but for a message that may have been accepted before. If its only error is that it has expired,
-    /// returns that error together with the message.
+    /// Like [`Self::check`], but for a message that may have been accepted before. If its only error is that
+    /// it has expired, returns that error together with the message.
     ///
     /// # Errors
     /// What is wrong with it: the first [`FieldError::MAX_LISTED`] errors.
@@ -168,7 +170,8 @@ impl Draft {
             (Some(sender), Some(target), Some(message_type), Some(content))
                 if validator.errors.is_empty() =>
             {
-                // A time in the past means now. Otherwise the message would look long overdue, and its target's backlog too old.
+                // A time in the past means now. Otherwise the message would look long overdue, and its
+                // target's backlog too old.
                 let deliver_at = deliver_at.map(|at| at.max(now));
                 let message = NewMessage {
                     id,
@@ -364,7 +367,8 @@ impl Validator<'_> {
         let text = text?;
         let max = self.limits.max_content_bytes;
         let max_depth = self.limits.max_depth;
-        // The text around it is well-formed. If that is not nested too deeply, the content needs no scan of its own.
+        // The text around it is well-formed. If that is not nested too deeply, the content needs no scan of
+        // its own.
         let is_flat = depth.is_some_and(|depth| depth <= max_depth);
         if text.len() > max {
             self.errors.push(FieldError::too_large("/content", format!("must be at most {max} bytes")));

@@ -9,7 +9,8 @@ use crate::id::{MessageId, SagaId, ServiceName};
 use crate::origin::{SagaContext, SagaOrigin, ScheduleOrigin};
 use crate::time::Timestamp;
 
-/// The extras of a message. Checksums cover their JSON text, so do not reorder the fields, and write a new one only if it is set.
+/// The extras of a message. Checksums cover their JSON text, so do not reorder the fields, and write a new
+/// one only if it is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Extras {
@@ -34,7 +35,8 @@ pub struct Extras {
     /// The dead letter that the store discards when it accepts this message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaces: Option<MessageId>,
-    /// Set if the message was accepted as a publication: the clock of the control state that said so, in milliseconds.
+    /// Set if the message was accepted as a publication: the clock of the control state that said so, in
+    /// milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic_as_of: Option<i64>,
     /// When its content was erased.

@@ -35,7 +35,8 @@ pub struct Filter {
     pub created_before: Option<Timestamp>,
     /// Given up for this reason.
     pub dead_reason: Option<DeadReason>,
-    /// With exactly this error when it ended; empty for messages that ended without one. Not for open messages.
+    /// With exactly this error when it ended; empty for messages that ended without one. Not for open
+    /// messages.
     pub error: Option<Arc<str>>,
     /// Which messages come first.
     pub order: ListOrder,
@@ -76,7 +77,8 @@ impl ListOrder {
 pub struct Cursor(pub MessageId);
 
 impl Cursor {
-    /// Where a page of an ordering key ended: the next one holds the messages with a higher place. Clients see it as an id.
+    /// Where a page of an ordering key ended: the next one holds the messages with a higher place. Clients
+    /// see it as an id.
     #[must_use]
     pub fn at_place(place: i64) -> Self {
         Self(MessageId(Uuid::from_u64_pair(0, place.cast_unsigned())))

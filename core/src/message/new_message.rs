@@ -40,7 +40,8 @@ impl Default for Limits {
 /// A checked message, ready to be written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewMessage {
-    /// Assigned by the hub before the write: a write that is repeated after an unknown outcome uses the same id.
+    /// Assigned by the hub before the write: a write that is repeated after an unknown outcome uses the same
+    /// id.
     pub id: MessageId,
     /// The sending service: the caller's own, unless an admin sends for another.
     pub sender: ServiceName,
@@ -85,8 +86,9 @@ impl NewMessage {
         self.deliver_at.unwrap_or(self.created_at)
     }
 
-    /// Whether an attempt may begin right now: the message is not held, it is due, and it is neither expired nor too old. If it
-    /// was due when it was accepted, it stays due, even if the clock of the accepting node is ahead.
+    /// Whether an attempt may begin right now: the message is not held, it is due, and it is neither expired
+    /// nor too old. If it was due when it was accepted, it stays due, even if the clock of the accepting node
+    /// is ahead.
     #[must_use]
     pub fn may_start(&self, now: Timestamp) -> bool {
         let is_over = self.expires_at.is_some_and(|end| end <= now) || self.too_old_at <= now;
@@ -126,8 +128,8 @@ impl NewMessage {
         Arc::make_mut(self.extras.get_or_insert_default())
     }
 
-    /// Keeps later messages of its ordering key from passing it, if it has one. It never gets too old, so it can only become a
-    /// dead letter as the head of its key.
+    /// Keeps later messages of its ordering key from passing it, if it has one. It never gets too old, so it
+    /// can only become a dead letter as the head of its key.
     pub fn make_strict(&mut self) {
         if self.ordering_key.is_some() {
             self.extras_mut().strict = true;
@@ -141,8 +143,8 @@ impl NewMessage {
         self.extras.as_ref()?.replaces
     }
 
-    /// Whether a full backlog takes it, too: a replacement may be what lets the backlog drain, and the publication of a strict
-    /// or held copy is accepted already.
+    /// Whether a full backlog takes it, too: a replacement may be what lets the backlog drain, and the
+    /// publication of a strict or held copy is accepted already.
     #[must_use]
     pub fn ignores_backlog_limits(&self) -> bool {
         self.extras.as_ref().is_some_and(|extras| {
@@ -223,7 +225,8 @@ impl NewMessage {
 pub enum HoldKind {
     /// It is delivered only if this transaction commits.
     Transaction(TransactionId),
-    /// It is delivered only if its sender confirms it (a two-phase message). A sender that does not decide is asked.
+    /// It is delivered only if its sender confirms it (a two-phase message). A sender that does not decide is
+    /// asked.
     Sender {
         /// Appended to the sender's URL.
         path: Arc<str>,
@@ -239,7 +242,8 @@ pub enum HoldKind {
 #[serde(transparent)]
 pub struct Fingerprint(pub [u8; 16]);
 
-/// A caller's own name for a request, so that its repeats are recognised for 24 hours. Each caller has its own keys.
+/// A caller's own name for a request, so that its repeats are recognised for 24 hours. Each caller has its
+/// own keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct IdempotencyKey {
     /// The token's subject.

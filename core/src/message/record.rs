@@ -133,7 +133,8 @@ pub struct Record {
     pub dead_reason: Option<Arc<str>>,
     /// The time that the sender scheduled it for, if any.
     pub deliver_at: Option<Timestamp>,
-    /// When the next attempt is due, while it is open, unclaimed and not [behind](Self::is_behind) another message.
+    /// When the next attempt is due, while it is open, unclaimed and not [behind](Self::is_behind) another
+    /// message.
     pub retry_at: Option<Timestamp>,
     /// Who is making an attempt now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -143,7 +144,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// Whether it is undelivered after an error, so that its last attempt may have a [reason](Self::target_reason).
+    /// Whether it is undelivered after an error, so that its last attempt may have a
+    /// [reason](Self::target_reason).
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.status == Status::DeadLetter
@@ -175,7 +177,8 @@ impl Record {
         self.message.ordering_key.is_some() && self.status == Status::Pending && self.retry_at.is_none()
     }
 
-    /// Whether the message is held, or may have ended while it was held. Its target must not learn what it says.
+    /// Whether the message is held, or may have ended while it was held. Its target must not learn what it
+    /// says.
     #[must_use]
     pub fn may_be_unreleased(&self) -> bool {
         match self.status {
@@ -223,7 +226,8 @@ pub struct Attempt {
     pub outcome: AttemptOutcome,
     /// HTTP status, if the target answered.
     pub http_status: Option<u16>,
-    /// The class of transport error, if it did not; [`Self::RETRY_AFTER`] if the next attempt waits because the target asked.
+    /// The class of transport error, if it did not; [`Self::RETRY_AFTER`] if the next attempt waits because
+    /// the target asked.
     pub error_class: Option<Arc<str>>,
     /// First KiB of the response body, or all of a reply.
     pub response: Option<Arc<str>>,
@@ -255,8 +259,8 @@ impl Attempt {
     /// The error class of a response that was to be kept as a reply, but is too long, incomplete or not text.
     pub const REPLY_CUT: &str = "reply_cut";
 
-    /// Whether its response lists the subscribers of a publication. Only the fan-out delivers as a node without calling an
-    /// instance, so no target's response can pass for that.
+    /// Whether its response lists the subscribers of a publication. Only the fan-out delivers as a node
+    /// without calling an instance, so no target's response can pass for that.
     #[must_use]
     pub fn is_fan_out(&self) -> bool {
         self.outcome == AttemptOutcome::Delivered && self.node != NodeId::CONSUMER && self.instance.is_none()

@@ -1,4 +1,5 @@
-//! Decides whether a message says the same as the one that first used its idempotency key, although their bytes differ.
+//! Decides whether a message says the same as the one that first used its idempotency key, although their
+//! bytes differ.
 
 use super::{NewMessage, Record, Status};
 use crate::canonical_json::canonical;
@@ -23,7 +24,8 @@ impl NewMessage {
             max_retries,
             hold,
             ordering_key,
-            // These follow from the others, or from what the fingerprint leaves out, too: headers, the query and the tenant.
+            // These follow from the others, or from what the fingerprint leaves out, too: headers, the query
+            // and the tenant.
             id: _,
             correlation_id: _,
             too_old_at: _,

@@ -12,7 +12,8 @@ use crate::json;
 /// The longest reply, in bytes.
 pub const MAX_REPLY_BYTES: usize = 64 << 10;
 
-/// A whole response body as a reply; `None` if it is too long, or not a text that every store keeps unchanged.
+/// A whole response body as a reply; `None` if it is too long, or not a text that every store keeps
+/// unchanged.
 #[must_use]
 pub fn reply_text(body: &[u8]) -> Option<Arc<str>> {
     let text = str::from_utf8(body).ok()?;
@@ -20,8 +21,8 @@ pub fn reply_text(body: &[u8]) -> Option<Arc<str>> {
 }
 
 impl Record {
-    /// The response with which the target has accepted or rejected the message, if its sender asked to keep it. Needs the
-    /// attempts.
+    /// The response with which the target has accepted or rejected the message, if its sender asked to keep
+    /// it. Needs the attempts.
     #[must_use]
     pub fn reply(&self) -> Option<ReplyView> {
         let has_reply = self.message.keeps_reply() && self.message.erased_at().is_none();

@@ -83,8 +83,8 @@ impl Status {
         matches!(self, Self::Held | Self::Pending | Self::Delivering | Self::Retrying)
     }
 
-    /// The state after `transition`; `None` if the transition is not legal. `attempted` says whether an attempt was ever
-    /// counted: a message that was attempted waits as `retrying`.
+    /// The state after `transition`; `None` if the transition is not legal. `attempted` says whether an
+    /// attempt was ever counted: a message that was attempted waits as `retrying`.
     #[must_use]
     pub const fn after(self, transition: Transition, attempted: bool) -> Option<Self> {
         use Transition as T;

@@ -105,7 +105,8 @@ impl Template {
         self.message_type.len() + self.content.len() + self.metadata.as_deref().map_or(0, str::len)
     }
 
-    /// The message with this [derived id](super::derived_id), to be stored `now`. It gets `correlation_id` unless it has its own.
+    /// The message with this [derived id](super::derived_id), to be stored `now`. It gets `correlation_id`
+    /// unless it has its own.
     pub(crate) fn to_message(
         &self,
         id: MessageId,

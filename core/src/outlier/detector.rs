@@ -17,8 +17,8 @@ const TRIAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// An instance counts as busy when it has its part of this many calls, however high the service's ceiling is.
 const SPILLOVER_CONCURRENCY: u16 = 200;
 
-/// What one node remembers about the instances of a service: only those that have had problems. For the only instance of a
-/// service, it remembers just the cooldown, and leaves the rest to the circuit breaker.
+/// What one node remembers about the instances of a service: only those that have had problems. For the only
+/// instance of a service, it remembers just the cooldown, and leaves the rest to the circuit breaker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OutlierDetector {
     trackers: BTreeMap<InstanceId, InstanceTracker>,
@@ -26,7 +26,8 @@ pub struct OutlierDetector {
     revision: u64,
 }
 
-/// A call to an instance. End it with [`OutlierDetector::finish`], or with [`OutlierDetector::cancel`] if nothing was sent.
+/// A call to an instance. End it with [`OutlierDetector::finish`], or with [`OutlierDetector::cancel`] if
+/// nothing was sent.
 #[must_use = "a trial that is neither finished nor given back keeps its instance out"]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceCall {
@@ -62,8 +63,8 @@ impl OutlierDetector {
         self.trackers.is_empty()
     }
 
-    /// Takes over changes of the service: forgets instances that are gone or have moved. The others keep their cooldowns,
-    /// whatever else changes, because a service may register again every few seconds.
+    /// Takes over changes of the service: forgets instances that are gone or have moved. The others keep
+    /// their cooldowns, whatever else changes, because a service may register again every few seconds.
     pub fn sync(&mut self, service: &Service) {
         if service.revision <= self.revision {
             return;
@@ -155,8 +156,8 @@ impl OutlierDetector {
         tracker
     }
 
-    /// Ejects an instance that is sure to fail, until a trial succeeds. Returns false if the instance was ejected already, or if
-    /// the service has no other.
+    /// Ejects an instance that is sure to fail, until a trial succeeds. Returns false if the instance was
+    /// ejected already, or if the service has no other.
     pub fn eject(&mut self, service: &Service, instance: &Instance, now: Timestamp) -> bool {
         if service.instances.len() < 2 || self.tracker(instance).is_some_and(InstanceTracker::is_ejected) {
             return false;
@@ -180,8 +181,8 @@ impl OutlierDetector {
         self.trackers.iter().filter_map(move |(id, tracker)| Some((id, tracker.cooldown(now)?)))
     }
 
-    /// The cooldown of the whole service, if some instances are cooling down and none of the others may be called. It ends when
-    /// the first instance may be called again.
+    /// The cooldown of the whole service, if some instances are cooling down and none of the others may be
+    /// called. It ends when the first instance may be called again.
     #[must_use]
     pub fn cooldown(&self, service: &Service, now: Timestamp) -> Option<Cooldown> {
         let mut first = self.cooldowns(now).map(|(_, cooldown)| cooldown).min()?;
@@ -196,14 +197,15 @@ impl OutlierDetector {
         Some(first)
     }
 
-    /// Makes each instance that is ejected due for its trial at once. Call this when the service works again after an outage.
+    /// Makes each instance that is ejected due for its trial at once. Call this when the service works again
+    /// after an outage.
     pub fn expedite_trials(&mut self, now: Timestamp) {
         self.trackers.values_mut().for_each(|tracker| tracker.expedite_trial(now));
     }
 
-    /// Whether one of several instances works, so that the service as a whole does not fail. None works once each is ejected or
-    /// keeps failing. An instance is ejected after a number of failures in a row. Those that are not ejected yet share this
-    /// number: each needs only its part of it to count as failing.
+    /// Whether one of several instances works, so that the service as a whole does not fail. None works once
+    /// each is ejected or keeps failing. An instance is ejected after a number of failures in a row. Those
+    /// that are not ejected yet share this number: each needs only its part of it to count as failing.
     #[must_use]
     pub fn any_healthy(&self, service: &Service, config: &Config) -> bool {
         if service.instances.len() < 2 {
@@ -234,12 +236,13 @@ impl OutlierDetector {
 /// How a call chooses its instance.
 #[derive(Clone, Copy, Debug)]
 pub struct PickOptions<'a> {
-    /// The instances that have failed this message, the latest last. They get it again only if no other instance works.
+    /// The instances that have failed this message, the latest last. They get it again only if no other
+    /// instance works.
     pub failed: &'a [InstanceId],
     /// Whether the call may be a trial.
     pub allow_trial: bool,
-    /// Whether the service seems to fail as a whole, or the message has failed repeatedly. The instances with the fewest failures
-    /// then go first, to see whether one works.
+    /// Whether the service seems to fail as a whole, or the message has failed repeatedly. The instances with
+    /// the fewest failures then go first, to see whether one works.
     pub prefer_fewest_failures: bool,
     /// The time of the choice.
     pub now: Timestamp,
@@ -250,7 +253,8 @@ pub struct PickOptions<'a> {
 pub struct InstanceLoad {
     /// Calls that have not ended.
     pub in_flight: u32,
-    /// It has answered none of them, although other instances would have by now. It gets no more calls while another one answers.
+    /// It has answered none of them, although other instances would have by now. It gets no more calls while
+    /// another one answers.
     pub stalled: bool,
 }
 
@@ -268,7 +272,8 @@ fn prefer(candidates: &mut Vec<Candidate<'_>>, wanted: impl Fn(&Candidate<'_>) -
     }
 }
 
-/// Draws a candidate at random, by weight, and returns its position. `below` returns a random number below its argument.
+/// Draws a candidate at random, by weight, and returns its position. `below` returns a random number below
+/// its argument.
 fn pick_weighted(candidates: &[Candidate<'_>], random_below: impl Fn(u64) -> u64) -> Option<usize> {
     let mut at = random_below(candidates.iter().map(|candidate| candidate.weight).sum());
     candidates.iter().position(|candidate| {
@@ -278,8 +283,8 @@ fn pick_weighted(candidates: &[Candidate<'_>], random_below: impl Fn(u64) -> u64
     })
 }
 
-/// Draws an instance at random, by weight, whatever is known about it. Use this for calls whose results are not recorded here:
-/// they could otherwise go to the same dead instance for ever.
+/// Draws an instance at random, by weight, whatever is known about it. Use this for calls whose results are
+/// not recorded here: they could otherwise go to the same dead instance for ever.
 pub fn random_instance<'a>(service: &'a Service, random_below: impl Fn(u64) -> u64) -> Option<&'a Instance> {
     let candidate = |instance: &'a Instance| Candidate {
         instance,
@@ -294,9 +299,10 @@ pub fn random_instance<'a>(service: &'a Service, random_below: impl Fn(u64) -> u
 }
 
 impl OutlierDetector {
-    /// Chooses an instance for a call. One that is due for a trial goes first. Otherwise, draws two working instances at random,
-    /// by weight, and takes the one with fewer calls under way for its weight. If none works, takes the one that has most likely
-    /// recovered. `below` returns a random number below its argument. `None` if no instance may get deliveries.
+    /// Chooses an instance for a call. One that is due for a trial goes first. Otherwise, draws two working
+    /// instances at random, by weight, and takes the one with fewer calls under way for its weight. If none
+    /// works, takes the one that has most likely recovered. `below` returns a random number below its
+    /// argument. `None` if no instance may get deliveries.
     pub fn choose<'a>(
         &self,
         service: &'a Service,
@@ -347,8 +353,9 @@ impl OutlierDetector {
         power_of_two_choices(working, in_flight, random_below)
     }
 
-    /// Chooses among instances that all fail. First comes one whose health check has passed again since it failed, then the one
-    /// whose last failure is the longest ago, so that each gets its turn. Instances that are cooling down come last.
+    /// Chooses among instances that all fail. First comes one whose health check has passed again since it
+    /// failed, then the one whose last failure is the longest ago, so that each gets its turn. Instances that
+    /// are cooling down come last.
     fn best_of_failing<'a>(
         &self,
         all: Vec<&'a Instance>,
@@ -365,8 +372,8 @@ impl OutlierDetector {
     }
 }
 
-/// Draws two candidates, and returns the one with fewer calls under way for its weight. An instance that fails fast also has few
-/// calls under way, so the second candidate is never preferred if it has failed.
+/// Draws two candidates, and returns the one with fewer calls under way for its weight. An instance that
+/// fails fast also has few calls under way, so the second candidate is never preferred if it has failed.
 fn power_of_two_choices<'a>(
     mut working: Vec<Candidate<'a>>,
     in_flight: impl Fn(&InstanceId) -> u32,

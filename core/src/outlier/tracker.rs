@@ -9,8 +9,8 @@ use crate::delivery::Evidence;
 use crate::registry::Instance;
 use crate::time::Timestamp;
 
-/// Failures in a row after which an instance is ejected, even if the service's breaker tolerates more, since other instances can
-/// take its calls.
+/// Failures in a row after which an instance is ejected, even if the service's breaker tolerates more, since
+/// other instances can take its calls.
 const MAX_CONSECUTIVE_FAILURES: u32 = 5;
 /// How long an instance is ejected the first time. Each trial that fails doubles it.
 const BASE_EJECTION_TIME: Duration = Duration::from_secs(5);
@@ -127,8 +127,8 @@ impl InstanceTracker {
         }
     }
 
-    /// `suspect` means that its health check fails while others pass: it then needs a successful trial before it counts as
-    /// working.
+    /// `suspect` means that its health check fails while others pass: it then needs a successful trial before
+    /// it counts as working.
     pub(super) fn availability(&self, instance: &Instance, suspect: bool, now: Timestamp) -> Availability {
         if self.trial_in_flight || self.cooldown(now).is_some() {
             return Availability::Ejected;
@@ -212,8 +212,8 @@ impl InstanceTracker {
     ) -> Option<EjectionChange> {
         self.trial_in_flight &= !trial;
         let well = call.evidence == Evidence::Success;
-        // A call that began before the instance failed or came back says nothing about it now: an instance that takes no new
-        // calls may still finish its old ones.
+        // A call that began before the instance failed or came back says nothing about it now: an instance
+        // that takes no new calls may still finish its old ones.
         let failing_since =
             self.ejection.map(|ejection| ejection.since).or_else(|| self.window.streak_began());
         let is_old = Some(began) < self.restored_at || (well && Some(began) < failing_since);
@@ -243,8 +243,8 @@ impl InstanceTracker {
         self.restored_at = None;
     }
 
-    /// Whether it has worked again for as long as it was ejected, and for at least the warm-up. Its history then no longer counts
-    /// against it.
+    /// Whether it has worked again for as long as it was ejected, and for at least the warm-up. Its history
+    /// then no longer counts against it.
     fn is_stable(&self, now: Timestamp) -> bool {
         self.restored_at
             .is_some_and(|back| now.since(back) >= ejection_time(self.ejection_count).max(WARM_UP))

@@ -14,8 +14,8 @@ pub fn base_url(text: &str) -> Result<Url, String> {
     Url::parse(&whole).map_err(|error| format!("must be a URL such as http://127.0.0.1:8200: {error}"))
 }
 
-/// Checks that no character in a URL's user or password ends its authority early: another host would then be called. The error
-/// does not repeat them.
+/// Checks that no character in a URL's user or password ends its authority early: another host would then be
+/// called. The error does not repeat them.
 ///
 /// # Errors
 /// Says what to write instead.

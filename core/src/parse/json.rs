@@ -3,7 +3,8 @@
 use hub_types::parse::{is_invisible, value};
 use serde_json::value::RawValue;
 
-/// Checks that the text is well-formed JSON, and returns it unchanged, but without quotes and invisible characters around it.
+/// Checks that the text is well-formed JSON, and returns it unchanged, but without quotes and invisible
+/// characters around it.
 ///
 /// # Errors
 /// Says where the JSON is malformed, and why, if that is clear.

@@ -1,8 +1,8 @@
-//! Reads text from files, environment variables and flags, in all the forms in which editors, shells, spreadsheets, Docker and
-//! Windows leave it.
+//! Reads text from files, environment variables and flags, in all the forms in which editors, shells,
+//! spreadsheets, Docker and Windows leave it.
 //!
-//! All such text is read here, so that it means the same everywhere. Ambiguous text is refused with a message that names the
-//! cause and the remedy; it never repeats a secret.
+//! All such text is read here, so that it means the same everywhere. Ambiguous text is refused with a message
+//! that names the cause and the remedy; it never repeats a secret.
 
 mod address;
 mod amount;

@@ -33,7 +33,8 @@ impl HeldCopy {
 /// The backfills' part of the message store.
 #[async_trait]
 pub trait BackfillStore: Send + Sync + 'static {
-    /// Adds a subscriber to those that a publication was fanned out to, unless it is among them. Changes no other message.
+    /// Adds a subscriber to those that a publication was fanned out to, unless it is among them. Changes no
+    /// other message.
     async fn record_copy(
         &self,
         publication: MessageId,
@@ -41,8 +42,8 @@ pub trait BackfillStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<(), StoreError>;
 
-    /// The first `limit` held copies of a subscription, in the order of their writes. Sees every write acknowledged before the
-    /// call.
+    /// The first `limit` held copies of a subscription, in the order of their writes. Sees every write
+    /// acknowledged before the call.
     async fn held_copies(
         &self,
         subscription: &SubscriptionId,

@@ -35,7 +35,8 @@ pub struct BacklogLimits {
     pub count: u64,
     /// Most bytes of them, content and metadata; `u64::MAX` for no bound.
     pub bytes: u64,
-    /// No more messages are accepted while one that is due has been waiting for this long. No bound if `None`.
+    /// No more messages are accepted while one that is due has been waiting for this long. No bound if
+    /// `None`.
     pub age: Option<Duration>,
     /// Whether `count` and `bytes` come from the limit on scheduled messages.
     pub is_for_scheduled: bool,
@@ -45,7 +46,8 @@ impl BacklogLimits {
     /// No bound at all.
     pub const NONE: Self = Self { count: u64::MAX, bytes: u64::MAX, age: None, is_for_scheduled: false };
 
-    /// The limits for a sender. One that has little in the backlog gets half as much again, so that no other can shut it out.
+    /// The limits for a sender. One that has little in the backlog gets half as much again, so that no other
+    /// can shut it out.
     #[must_use]
     pub fn for_sender(self, is_light_sender: bool) -> Self {
         if !is_light_sender {
@@ -67,16 +69,16 @@ impl BacklogLimits {
         Self { count, bytes, ..self }
     }
 
-    /// The limits on all open messages, up to which a target takes a scheduled one. `others` were not accepted as scheduled, so
-    /// they cannot be more than a backlog with its extra room.
+    /// The limits on all open messages, up to which a target takes a scheduled one. `others` were not
+    /// accepted as scheduled, so they cannot be more than a backlog with its extra room.
     #[must_use]
     pub fn for_scheduled(self, limit: BacklogSize, others: BacklogSize) -> Self {
         let BacklogSize { count, bytes } = limit.plus(others.at_most(self.for_sender(true).size()));
         Self { count, bytes, is_for_scheduled: true, ..self }
     }
 
-    /// The bound, if any, for which a target refuses one more message of `more` bytes. It has `depth` open messages of
-    /// `bytes` bytes together, and its first deliverable message has been waiting for `age`.
+    /// The bound, if any, for which a target refuses one more message of `more` bytes. It has `depth` open
+    /// messages of `bytes` bytes together, and its first deliverable message has been waiting for `age`.
     #[must_use]
     pub fn exceeded_bound(
         &self,
@@ -113,7 +115,8 @@ impl Default for BacklogLimits {
 /// A target's waiting messages, from counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// Open messages: waiting, retrying or being delivered. Dead letters that block their ordering keys count, too.
+    /// Open messages: waiting, retrying or being delivered. Dead letters that block their ordering keys
+    /// count, too.
     pub depth: u64,
     /// Bytes of their contents and metadata.
     pub bytes: u64,

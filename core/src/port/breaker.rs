@@ -1,4 +1,5 @@
-//! What this node knows about its targets' circuit breakers in addition to the replicated records, for display.
+//! What this node knows about its targets' circuit breakers in addition to the replicated records, for
+//! display.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,8 +31,8 @@ pub struct LiveBreaker {
 
 /// The breakers in this node's memory. Cheap to read.
 pub trait BreakerView: Send + Sync + 'static {
-    /// Until when messages to `service` wait on this node because of its breaker; `None` if they do not. The time may have
-    /// passed: the next delivery is then a probe.
+    /// Until when messages to `service` wait on this node because of its breaker; `None` if they do not. The
+    /// time may have passed: the next delivery is then a probe.
     fn retry_at(&self, service: &ServiceName) -> Option<Timestamp>;
 
     /// This node's view; `None` if it has not called the target since it started.
@@ -57,7 +58,8 @@ pub trait BreakerPeers: Send + Sync + 'static {
     /// What `node` sees of `service` now, if it answers within `limit`.
     async fn window(&self, node: NodeId, service: &ServiceName, limit: Duration) -> PeerWindow;
 
-    /// The last results of the checks that `node` makes of the instances of `service`, if it answers within `limit`.
+    /// The last results of the checks that `node` makes of the instances of `service`, if it answers within
+    /// `limit`.
     async fn last_checks(
         &self,
         node: NodeId,

@@ -8,7 +8,8 @@ use async_trait::async_trait;
 use crate::breaker::{Config, Record};
 use crate::id::ServiceName;
 
-/// Why the projection could not be written or checked, as readable text. The only remedy is to try again later.
+/// Why the projection could not be written or checked, as readable text. The only remedy is to try again
+/// later.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProjectionError {
     /// The store of the projection is unavailable and was not even asked. This has already been reported.
@@ -30,8 +31,9 @@ pub struct BreakerSnapshot {
     pub config: Config,
 }
 
-/// Where the projection is kept. All entries of one call come from the state at one log index, `revision`, and never replace
-/// entries from a later one. Epochs rise with the log index, so no newer epoch is ever replaced.
+/// Where the projection is kept. All entries of one call come from the state at one log index, `revision`,
+/// and never replace entries from a later one. Epochs rise with the log index, so no newer epoch is ever
+/// replaced.
 #[async_trait]
 pub trait BreakerProjection: Send + Sync + 'static {
     /// Writes these, at most 1,000.
@@ -42,7 +44,8 @@ pub trait BreakerProjection: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<(), ProjectionError>;
 
-    /// Records that all of this state was written. If `kept` is given, removes all entries except those of these services.
+    /// Records that all of this state was written. If `kept` is given, removes all entries except those of
+    /// these services.
     async fn finish(
         &self,
         kept: Option<Vec<ServiceName>>,
@@ -50,8 +53,8 @@ pub trait BreakerProjection: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<(), ProjectionError>;
 
-    /// Whether the `count` entries that were finished at `revision` are still there, as far as a cheap check can tell. If not,
-    /// all of them have to be written again.
+    /// Whether the `count` entries that were finished at `revision` are still there, as far as a cheap check
+    /// can tell. If not, all of them have to be written again.
     async fn is_intact(
         &self,
         count: usize,

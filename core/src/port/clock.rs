@@ -19,11 +19,13 @@ pub trait Clock: Send + Sync + 'static {
     fn instant(&self) -> Instant;
     /// Time since the machine booted, suspended time included.
     fn since_boot(&self) -> Duration;
-    /// Whether [`Self::now`] may be stored or signed. Until then, it rests on this machine's wall clock alone, and may be set back.
+    /// Whether [`Self::now`] may be stored or signed. Until then, it rests on this machine's wall clock
+    /// alone, and may be set back.
     fn is_settled(&self) -> bool {
         true
     }
-    /// Sets the time by the wall clocks of the voters, this node's included. From then on, other nodes rely on it.
+    /// Sets the time by the wall clocks of the voters, this node's included. From then on, other nodes rely
+    /// on it.
     fn settle(&self, _samples: &[ClockSample]) {}
 }
 

@@ -11,8 +11,8 @@ use crate::id::NodeId;
 use crate::replica::Divergence;
 use crate::time::Timestamp;
 
-/// One of the replicated groups of a node. `control` always exists; `messages` only where the nodes themselves keep the
-/// messages.
+/// One of the replicated groups of a node. `control` always exists; `messages` only where the nodes
+/// themselves keep the messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Group {
     /// Members, services and settings.
@@ -144,7 +144,8 @@ pub struct NodeStatus {
     pub draining: bool,
     /// Index of the last entry that it has applied in each group, as last reported.
     pub applied: BTreeMap<String, u64>,
-    /// How it treats encryption between nodes (`off`, `allow` or `require`), as last reported; `None` if not reported yet.
+    /// How it treats encryption between nodes (`off`, `allow` or `require`), as last reported; `None` if not
+    /// reported yet.
     pub tls: Option<&'static str>,
     /// What is wrong with another node, as last reported. For this node, ask [`ClusterControl::readiness`].
     pub troubles: Vec<Trouble>,
@@ -322,12 +323,12 @@ pub trait ClusterControl: Send + Sync + 'static {
     /// Whether this node may take traffic. Fail-static counts as ready, with a `Degraded` check.
     fn readiness(&self) -> Readiness;
 
-    /// Whether `node` can be stopped without losing the majority of any group; `None` if there is no such node. Asks the other
-    /// nodes: one that does not answer right now does not count.
+    /// Whether `node` can be stopped without losing the majority of any group; `None` if there is no such
+    /// node. Asks the other nodes: one that does not answer right now does not count.
     async fn quorum_without(&self, node: NodeId) -> Option<QuorumCheck>;
 
-    /// Transfers the leadership of `group` to `to`, or to the best other voter, and waits until it has moved. Returns the new
-    /// leader.
+    /// Transfers the leadership of `group` to `to`, or to the best other voter, and waits until it has moved.
+    /// Returns the new leader.
     async fn transfer(
         &self,
         group: Group,
@@ -335,13 +336,14 @@ pub trait ClusterControl: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<NodeId, ClusterError>;
 
-    /// Takes `node` out of traffic: it is marked as draining, stops claiming deliveries, hands over its leaderships and
-    /// becomes unready, but keeps answering. Returns when it is marked and leads no group.
+    /// Takes `node` out of traffic: it is marked as draining, stops claiming deliveries, hands over its
+    /// leaderships and becomes unready, but keeps answering. Returns when it is marked and leads no group.
     async fn drain(&self, node: NodeId, deadline: Instant) -> Result<(), ClusterError>;
 
     /// Ends a drain: the node takes traffic and deliveries again.
     async fn undrain(&self, node: NodeId, deadline: Instant) -> Result<(), ClusterError>;
 
-    /// Removes `node` for good: it leaves all groups and is not admitted again. A live node that leads hands over first.
+    /// Removes `node` for good: it leaves all groups and is not admitted again. A live node that leads hands
+    /// over first.
     async fn remove(&self, node: NodeId, deadline: Instant) -> Result<(), ClusterError>;
 }

@@ -1,5 +1,5 @@
-//! The store as consumers and waiting callers use it. Unlike the [`DeliveryQueue`](super::DeliveryQueue), it works on every node,
-//! and no broker is involved.
+//! The store as consumers and waiting callers use it. Unlike the [`DeliveryQueue`](super::DeliveryQueue), it
+//! works on every node, and no broker is involved.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -37,8 +37,8 @@ pub enum AckOutcome {
     NotFound,
 }
 
-/// Hears of changes that this node writes or applies. These are hints: a store may leave some out, so listeners also poll. Must
-/// not block.
+/// Hears of changes that this node writes or applies. These are hints: a store may leave some out, so
+/// listeners also poll. Must not block.
 pub trait StoreListener: Send + Sync + 'static {
     /// The target may have a message that is due and not claimed.
     fn on_due(&self, target: &ServiceName);
@@ -50,13 +50,14 @@ pub trait StoreListener: Send + Sync + 'static {
 /// Leases, acks, and where messages stand.
 #[async_trait]
 pub trait ConsumerQueue: Send + Sync + 'static {
-    /// Claims due messages for [`NodeId::CONSUMER`](crate::id::NodeId::CONSUMER), in the order of any claim. Sees every message
-    /// that was acknowledged before the call, and writes nothing if none is due or being written. Such a lease counts as a retry if
-    /// it expires. The write is never repeated: after an unknown outcome, the leases just expire.
+    /// Claims due messages for [`NodeId::CONSUMER`](crate::id::NodeId::CONSUMER), in the order of any claim.
+    /// Sees every message that was acknowledged before the call, and writes nothing if none is due or being
+    /// written. Such a lease counts as a retry if it expires. The write is never repeated: after an unknown
+    /// outcome, the leases just expire.
     async fn take(&self, take: Take, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
 
-    /// Like [`Self::take`], but only for messages whose expired leases have used up their retries: their own limit, or else
-    /// `max_retries`. May exceed `max_bytes`, and may leave the work to the leader.
+    /// Like [`Self::take`], but only for messages whose expired leases have used up their retries: their own
+    /// limit, or else `max_retries`. May exceed `max_bytes`, and may leave the work to the leader.
     async fn take_exhausted(
         &self,
         take: Take,
@@ -64,11 +65,12 @@ pub trait ConsumerQueue: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<Vec<Claimed>, StoreError>;
 
-    /// Ends open messages as delivered that were claimed at least once, whoever holds them now. The row of the attempt is
-    /// [`Ack::into_attempt`]: that of the running attempt or, without a claim, a new one. Returns one outcome for each, in order.
+    /// Ends open messages as delivered that were claimed at least once, whoever holds them now. The row of
+    /// the attempt is [`Ack::into_attempt`]: that of the running attempt or, without a claim, a new one.
+    /// Returns one outcome for each, in order.
     ///
-    /// After a [late](Ack::is_late) ack, the ordering key waits for an ack that is not, or for the end of the current lease.
-    /// An ack may also [deliver a dead letter](Ack::delivers_dead_letter), as a new attempt.
+    /// After a [late](Ack::is_late) ack, the ordering key waits for an ack that is not, or for the end of the
+    /// current lease. An ack may also [deliver a dead letter](Ack::delivers_dead_letter), as a new attempt.
     async fn ack(&self, acks: Vec<Ack>, deadline: Instant) -> Result<Vec<AckOutcome>, StoreError>;
 
     /// Settles leases, as [`DeliveryQueue::settle`](super::DeliveryQueue::settle) does claims.
@@ -89,8 +91,8 @@ pub trait ConsumerQueue: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<Vec<Option<Summary>>, StoreError>;
 
-    /// A page of the open messages of an ordering key that are not held, head first, without attempts. Its cursor is a
-    /// [`Cursor::at_place`]. May lag behind writes.
+    /// A page of the open messages of an ordering key that are not held, head first, without attempts. Its
+    /// cursor is a [`Cursor::at_place`]. May lag behind writes.
     async fn list_key(
         &self,
         target: &ServiceName,
@@ -108,7 +110,8 @@ pub trait ConsumerQueue: Send + Sync + 'static {
     /// The delivered messages whose keys wait for the holder of their last lease; may lag.
     async fn late_acked(&self) -> Result<Vec<MessageId>, StoreError>;
 
-    /// The refusal that a message of this size would get because the target's backlog is full; may lag. Cheap enough for every send.
+    /// The refusal that a message of this size would get because the target's backlog is full; may lag. Cheap
+    /// enough for every send.
     async fn backlog_refusal(
         &self,
         target: &ServiceName,

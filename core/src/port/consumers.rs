@@ -1,4 +1,5 @@
-//! What a node does for consumers and for callers that wait, above the [`ConsumerQueue`](super::ConsumerQueue).
+//! What a node does for consumers and for callers that wait, above the
+//! [`ConsumerQueue`](super::ConsumerQueue).
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -29,8 +30,8 @@ pub struct Receive<'a> {
 /// Hands messages to consumers, and settles them by the rules of their service.
 #[async_trait]
 pub trait Consumers: Send + Sync + 'static {
-    /// Leases messages as soon as there are any. Gives none while the service is paused, not in the mode `pull`, or under a
-    /// restore hold. A message without retries left becomes a dead letter instead.
+    /// Leases messages as soon as there are any. Gives none while the service is paused, not in the mode
+    /// `pull`, or under a restore hold. A message without retries left becomes a dead letter instead.
     async fn receive(&self, receive: Receive<'_>) -> Result<Vec<Claimed>, StoreError>;
 
     /// Acknowledges messages, each with its state before.
@@ -49,6 +50,7 @@ pub trait Consumers: Send + Sync + 'static {
 /// Tells callers when a message has ended.
 #[async_trait]
 pub trait MessageWatcher: Send + Sync + 'static {
-    /// Waits until this node knows that the message has ended or is a dead letter. The caller limits the time.
+    /// Waits until this node knows that the message has ended or is a dead letter. The caller limits the
+    /// time.
     async fn ended(&self, id: MessageId);
 }

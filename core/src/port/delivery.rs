@@ -64,7 +64,8 @@ impl FreeSlots {
         merged
     }
 
-    /// The size at which a whole claim ends. Without it, each of many targets could exceed its own limit by a large message.
+    /// The size at which a whole claim ends. Without it, each of many targets could exceed its own limit by a
+    /// large message.
     #[must_use]
     pub fn total_bytes(wants: &[Self]) -> u64 {
         wants.iter().map(|want| want.max_bytes).fold(0, u64::saturating_add)
@@ -87,8 +88,8 @@ impl FreeSlots {
 /// Signals from the queue to the dispatcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueSignal {
-    /// These are already claimed for this node (a slot was free when they were accepted, or when the head of their ordering key was
-    /// settled).
+    /// These are already claimed for this node (a slot was free when they were accepted, or when the head of
+    /// their ordering key was settled).
     Claimed(Vec<Claimed>),
     /// The target has, or may have, a message that is due now and not claimed.
     Due(ServiceName),
@@ -96,7 +97,8 @@ pub enum QueueSignal {
     Later(Timestamp),
     /// This node may deliver from now on: claim what is due.
     Started,
-    /// This node must stop claiming. Running attempts may still be settled, but this may no longer take effect.
+    /// This node must stop claiming. Running attempts may still be settled, but this may no longer take
+    /// effect.
     Stopped,
 }
 
@@ -122,12 +124,12 @@ pub trait DeliveryQueue: Send + Sync + 'static {
     /// The next signal. Signals are kept until they are taken; one consumer.
     async fn next(&self) -> QueueSignal;
 
-    /// Claims due messages in one durable step, within a target by priority and waiting time. Serves the targets in their order,
-    /// until it has reached [`FreeSlots::total_bytes`].
+    /// Claims due messages in one durable step, within a target by priority and waiting time. Serves the
+    /// targets in their order, until it has reached [`FreeSlots::total_bytes`].
     async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
 
-    /// Claims the newest due message of `target` that has not failed yet, whatever its priority: of all messages, it is the least
-    /// likely to be the cause of the target's failures. `None` if there is none.
+    /// Claims the newest due message of `target` that has not failed yet, whatever its priority: of all
+    /// messages, it is the least likely to be the cause of the target's failures. `None` if there is none.
     async fn claim_untried(
         &self,
         target: &ServiceName,
@@ -141,12 +143,12 @@ pub trait DeliveryQueue: Send + Sync + 'static {
     /// Targets that have due messages, and when the next of the others becomes due (leases included).
     async fn due(&self) -> Result<(Vec<ServiceName>, Option<Timestamp>), StoreError>;
 
-    /// Notes that this node will claim nothing for this target for a while: messages that were prefetched for it go back, so
-    /// that other nodes can take them. Queues that prefetch nothing have nothing to do.
+    /// Notes that this node will claim nothing for this target for a while: messages that were prefetched for
+    /// it go back, so that other nodes can take them. Queues that prefetch nothing have nothing to do.
     fn release_prefetched(&self, _target: &ServiceName) {}
 
-    /// Whether further messages arrive only when earlier ones are settled, as with a broker's prefetch. If so, settle without
-    /// delay.
+    /// Whether further messages arrive only when earlier ones are settled, as with a broker's prefetch. If
+    /// so, settle without delay.
     fn waits_for_results(&self) -> bool {
         false
     }
@@ -154,7 +156,8 @@ pub trait DeliveryQueue: Send + Sync + 'static {
 
 /// Free delivery slots, which the store asks for when a message is accepted.
 pub trait DeliverySlots: Send + Sync + 'static {
-    /// Takes a slot for one message of this size if the target may be called now. Returns the lease that the claim needs.
+    /// Takes a slot for one message of this size if the target may be called now. Returns the lease that the
+    /// claim needs.
     fn try_reserve(&self, target: &ServiceName, bytes: u64) -> Option<Duration>;
     /// Gives a reserved slot back: the message was not written, or will not be handed over.
     fn release(&self, target: &ServiceName);

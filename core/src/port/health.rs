@@ -1,4 +1,5 @@
-//! The last results of health checks. Kept in memory by the node that checks; only changes of state are replicated.
+//! The last results of health checks. Kept in memory by the node that checks; only changes of state are
+//! replicated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +18,8 @@ pub struct CheckResult {
     pub at: Timestamp,
     /// How long it took, in milliseconds.
     pub took_ms: u32,
-    /// Its own result, before thresholds; `None` if the check failed through the hub's own fault and says nothing about the
-    /// instance.
+    /// Its own result, before thresholds; `None` if the check failed through the hub's own fault and says
+    /// nothing about the instance.
     pub observed: Option<Health>,
     /// Readable text: the status code or the failure.
     pub detail: Arc<str>,

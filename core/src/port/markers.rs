@@ -1,4 +1,5 @@
-//! What the hub needs to notice an external database that went back in time. See [`DatabaseState`](crate::control::DatabaseState).
+//! What the hub needs to notice an external database that went back in time. See
+//! [`DatabaseState`](crate::control::DatabaseState).
 
 use std::time::Instant;
 
@@ -28,7 +29,8 @@ pub trait MarkerStore: Send + Sync + 'static {
     /// Turns a random id into the writer of the next marker. The result changes with each failover.
     fn writer_id(&self, random: Uuid) -> Uuid;
 
-    /// Writes `marker` if the database has `previous`. Returns whether it did. The marker is as durable as a message.
+    /// Writes `marker` if the database has `previous`. Returns whether it did. The marker is as durable as a
+    /// message.
     async fn write_marker(
         &self,
         previous: Option<Marker>,
@@ -39,15 +41,16 @@ pub trait MarkerStore: Send + Sync + 'static {
     /// Looks for a marker on all servers. Fails on a standby, which may still get it.
     async fn find_marker(&self, marker: Marker, deadline: Instant) -> Result<MarkerStatus, StoreError>;
 
-    /// Those of these messages that the database lacks. Unlike the store's other reads, this works while a loss is not recorded yet.
+    /// Those of these messages that the database lacks. Unlike the store's other reads, this works while a
+    /// loss is not recorded yet.
     async fn missing_messages(
         &self,
         ids: &[MessageId],
         deadline: Instant,
     ) -> Result<Vec<MessageId>, StoreError>;
 
-    /// When this server got its first marker after a failover or a restart; `None` if it has none yet. Earlier writes may be lost
-    /// although no marker is.
+    /// When this server got its first marker after a failover or a restart; `None` if it has none yet.
+    /// Earlier writes may be lost although no marker is.
     async fn primary_since(&self, deadline: Instant) -> Result<Option<Timestamp>, StoreError>;
 
     /// A number that changes whenever any node accepts, claims or ends a message, and with the server.

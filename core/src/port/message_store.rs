@@ -65,7 +65,8 @@ pub struct Accepted {
 pub enum KeyUse {
     /// Nothing, or the key is about to expire.
     Unused,
-    /// A message with the same body. [`MessageStore::accept`] gives the first answer again, for at least another minute.
+    /// A message with the same body. [`MessageStore::accept`] gives the first answer again, for at least
+    /// another minute.
     SameBody,
     /// This message, whose body had this other fingerprint.
     OtherBody(MessageId, Fingerprint),
@@ -120,8 +121,8 @@ pub enum AcceptMode {
     Each,
     /// All or none: in one entry.
     Atomic,
-    /// Each message on its own, and none is refused for a full backlog: it is stored as the dead letter `backlog_full`, and its
-    /// [`Accepted::status`] says so. Not for held messages.
+    /// Each message on its own, and none is refused for a full backlog: it is stored as the dead letter
+    /// `backlog_full`, and its [`Accepted::status`] says so. Not for held messages.
     DeadLetterIfFull,
     /// Each message on its own, whatever its target's backlog holds.
     Always,
@@ -170,7 +171,8 @@ pub struct SweepReport {
     pub expired: u64,
     /// Messages that reached `too_old_at`.
     pub dead_lettered: u64,
-    /// The messages in `dead_lettered`, by target and reason. The embedded store counts them just before it ends them.
+    /// The messages in `dead_lettered`, by target and reason. The embedded store counts them just before it
+    /// ends them.
     pub dead: Vec<(ServiceName, DeadReason, u64)>,
     /// Final messages deleted after their retention.
     pub pruned: u64,
@@ -185,7 +187,8 @@ pub struct SweepReport {
 pub struct DeadLetterLimits {
     /// Those that are not older than this. No limit if `None`.
     pub age: Option<Duration>,
-    /// Up to this many bytes together; see [`DeadLetterBudget`](crate::message::DeadLetterBudget). No limit if `None`.
+    /// Up to this many bytes together; see [`DeadLetterBudget`](crate::message::DeadLetterBudget). No limit
+    /// if `None`.
     pub bytes: Option<u64>,
 }
 
@@ -210,8 +213,8 @@ pub enum RetryScope {
 }
 
 impl RetryScope {
-    /// [`Self::Nacked`] leaves out a message after this many attempts that used no retry. Otherwise, one that always fails would
-    /// never become a dead letter while consumers keep starting.
+    /// [`Self::Nacked`] leaves out a message after this many attempts that used no retry. Otherwise, one that
+    /// always fails would never become a dead letter while consumers keep starting.
     pub const MAX_FREE_ATTEMPTS: i32 = 100;
 
     /// That limit, if it applies.
@@ -232,7 +235,8 @@ pub struct Erasure {
     pub at: Timestamp,
 }
 
-/// Where messages are kept. Every method reports everything that it does; [`StoreError`] says what is certain after a failure.
+/// Where messages are kept. Every method reports everything that it does; [`StoreError`] says what is certain
+/// after a failure.
 #[async_trait]
 pub trait MessageStore: Send + Sync + 'static {
     /// Writes messages durably (group commit). Returns one result for each, in order.
@@ -287,16 +291,17 @@ pub trait MessageStore: Send + Sync + 'static {
         Ok(())
     }
 
-    /// The places at which these messages first joined their ordering keys. Places rise in the order of the writes, whatever the
-    /// nodes' clocks say, and outlast the end and the replay of a message. One that an earlier version has stored may have none.
+    /// The places at which these messages first joined their ordering keys. Places rise in the order of the
+    /// writes, whatever the nodes' clocks say, and outlast the end and the replay of a message. One that an
+    /// earlier version has stored may have none.
     async fn key_places(
         &self,
         ids: &[MessageId],
         deadline: Instant,
     ) -> Result<HashMap<MessageId, i64>, StoreError>;
 
-    /// Groups the `most` newest dead letters (for one target, if given) by target, type and cause. `visible_to` is that of a
-    /// [`Filter`]. May lag behind writes.
+    /// Groups the `most` newest dead letters (for one target, if given) by target, type and cause.
+    /// `visible_to` is that of a [`Filter`]. May lag behind writes.
     async fn dead_groups(
         &self,
         target: Option<&ServiceName>,
@@ -304,8 +309,8 @@ pub trait MessageStore: Send + Sync + 'static {
         most: u32,
     ) -> Result<DeadGroups, StoreError>;
 
-    /// Whether the store may have lost writes about this message that the control state does not know of. Only a store whose
-    /// replicas can lag behind an acknowledgement has to find that out.
+    /// Whether the store may have lost writes about this message that the control state does not know of.
+    /// Only a store whose replicas can lag behind an acknowledgement has to find that out.
     async fn may_lack_writes(&self, _id: MessageId, _deadline: Instant) -> bool {
         false
     }
@@ -313,18 +318,19 @@ pub trait MessageStore: Send + Sync + 'static {
     /// Cancels a message that no node holds a claim on.
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError>;
 
-    /// Sends a dead letter again: same id, attempts kept, `retry_count` reset. It joins the end of its ordering key, unless it
-    /// blocks that key.
+    /// Sends a dead letter again: same id, attempts kept, `retry_count` reset. It joins the end of its
+    /// ordering key, unless it blocks that key.
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError>;
 
     /// Discards a dead letter.
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError>;
 
-    /// Does what [`Record::erase`] does, in one write, and removes the correlation ids. Returns the state of each message, in order;
-    /// `None` if there is no such message.
+    /// Does what [`Record::erase`] does, in one write, and removes the correlation ids. Returns the state of
+    /// each message, in order; `None` if there is no such message.
     async fn erase(&self, erasure: Erasure, deadline: Instant) -> Result<Vec<Option<Status>>, StoreError>;
 
-    /// The first `limit` rows of the archive whose ids are not below `from`, by id. Sees every write acknowledged before the call.
+    /// The first `limit` rows of the archive whose ids are not below `from`, by id. Sees every write
+    /// acknowledged before the call.
     async fn list_archive(
         &self,
         from: Uuid,
@@ -332,8 +338,8 @@ pub trait MessageStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<Vec<ArchiveRow>, StoreError>;
 
-    /// Makes up to `limit` messages of a target due now that wait only for their next retry. Returns how many; there may be more
-    /// if these are `limit`. Messages whose sender has set a time keep it.
+    /// Makes up to `limit` messages of a target due now that wait only for their next retry. Returns how
+    /// many; there may be more if these are `limit`. Messages whose sender has set a time keep it.
     async fn expedite_retries(
         &self,
         target: &ServiceName,
@@ -345,14 +351,16 @@ pub trait MessageStore: Send + Sync + 'static {
     /// A target's backlog, from counters; may lag.
     async fn backlog(&self, target: &ServiceName) -> Result<Backlog, StoreError>;
 
-    /// Counts a target's messages whose `deliver_at` has not come yet; may lag. Reads those or its other open messages, whichever
-    /// are fewer.
+    /// Counts a target's messages whose `deliver_at` has not come yet; may lag. Reads those or its other open
+    /// messages, whichever are fewer.
     async fn scheduled(&self, target: &ServiceName) -> Result<BacklogSize, StoreError>;
 
-    /// The limit on the scheduled messages of each target. Without one, they count towards the limits of its backlog.
+    /// The limit on the scheduled messages of each target. Without one, they count towards the limits of its
+    /// backlog.
     fn scheduled_limit(&self) -> Option<BacklogSize>;
 
-    /// The limits on all open messages of a target, up to which it takes one that is due. `limits` are those of its backlog.
+    /// The limits on all open messages of a target, up to which it takes one that is due. `limits` are those
+    /// of its backlog.
     async fn limits_with_scheduled(
         &self,
         target: &ServiceName,
@@ -373,12 +381,13 @@ pub trait MessageStore: Send + Sync + 'static {
     /// The backlogs of all targets that have one or had one; may lag.
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError>;
 
-    /// How long the first deliverable message has been waiting for its turn, for each target that has one; may lag.
+    /// How long the first deliverable message has been waiting for its turn, for each target that has one;
+    /// may lag.
     async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError>;
 
-    /// Ends messages whose time has run out and prunes final ones older than `retention`; at most `limit` of each. Done by
-    /// the node in charge (embedded: the leader; other nodes return an empty report). `registered` tells a target that is
-    /// gone (`no_target`) from one that was only slow (`too_old`).
+    /// Ends messages whose time has run out and prunes final ones older than `retention`; at most `limit` of
+    /// each. Done by the node in charge (embedded: the leader; other nodes return an empty report).
+    /// `registered` tells a target that is gone (`no_target`) from one that was only slow (`too_old`).
     async fn sweep(
         &self,
         registered: &(dyn for<'t> Fn(&'t ServiceName) -> bool + Send + Sync),
@@ -387,8 +396,8 @@ pub trait MessageStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<SweepReport, StoreError>;
 
-    /// A target's next `limit` dead letters with ids below `before`, newest first, each with the bytes of its content and
-    /// metadata as the store keeps them; may lag behind writes.
+    /// A target's next `limit` dead letters with ids below `before`, newest first, each with the bytes of its
+    /// content and metadata as the store keeps them; may lag behind writes.
     async fn dead_letter_sizes(
         &self,
         target: &ServiceName,
@@ -396,8 +405,9 @@ pub trait MessageStore: Send + Sync + 'static {
         limit: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError>;
 
-    /// Deletes up to `limit` dead letters, beginning with those that were accepted first, and returns how many of each target.
-    /// Those that block their ordering keys stay. Done by the node in charge, as for [`Self::sweep`].
+    /// Deletes up to `limit` dead letters, beginning with those that were accepted first, and returns how
+    /// many of each target. Those that block their ordering keys stay. Done by the node in charge, as for
+    /// [`Self::sweep`].
     async fn drop_dead_letters(
         &self,
         cutoff: RetentionCutoff,

@@ -74,12 +74,13 @@ pub enum ReadError {
 /// A replicated group, as any node sees it.
 #[async_trait]
 pub trait Replicator<C: Command, R: Reply>: Send + Sync + 'static {
-    /// Proposes on this node, or on the leader, until there is a reply or the deadline has passed. Proposals that arrive
-    /// together share log entries. Safe to repeat with the same request only if the state machine recognises repeats.
+    /// Proposes on this node, or on the leader, until there is a reply or the deadline has passed. Proposals
+    /// that arrive together share log entries. Safe to repeat with the same request only if the state machine
+    /// recognises repeats.
     async fn propose(&self, proposal: Submitted<C>, deadline: Instant) -> Result<Committed<R>, ProposeError>;
 
-    /// Proposes several as one entry: all are written or none. Works only on the leader of `term`; otherwise the result is
-    /// `LeadershipMoved`.
+    /// Proposes several as one entry: all are written or none. Works only on the leader of `term`; otherwise
+    /// the result is `LeadershipMoved`.
     async fn propose_in_term(
         &self,
         term: u64,
@@ -87,8 +88,8 @@ pub trait Replicator<C: Command, R: Reply>: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<Vec<Committed<R>>, ProposeError>;
 
-    /// After `Ok(index)` the local state holds everything that was acknowledged anywhere before the call, and this node's clock
-    /// has settled.
+    /// After `Ok(index)` the local state holds everything that was acknowledged anywhere before the call, and
+    /// this node's clock has settled.
     async fn read_barrier(&self, deadline: Instant) -> Result<u64, ReadError>;
 
     /// The current leadership.
@@ -105,7 +106,8 @@ pub trait Replicator<C: Command, R: Reply>: Send + Sync + 'static {
 
 /// Sets what only the leader can know, just before an entry is proposed there.
 pub trait Stamper<C>: Send + Sync + 'static {
-    /// A command that must precede all others of this term. Asked before each [`Self::stamp`], and written as an entry of its own.
+    /// A command that must precede all others of this term. Asked before each [`Self::stamp`], and written as
+    /// an entry of its own.
     fn first_command(&self, _term: u64) -> Option<Submitted<C>> {
         None
     }

@@ -93,8 +93,8 @@ pub enum StateMachineError {
     Corrupt(String),
 }
 
-/// The rest of a checkpoint that has begun. It returns how far the state survives a power loss: the log may be purged up to
-/// there. `None` if the machine cannot promise anything new at the moment.
+/// The rest of a checkpoint that has begun. It returns how far the state survives a power loss: the log may
+/// be purged up to there. `None` if the machine cannot promise anything new at the moment.
 pub type Checkpoint = Pin<Box<dyn Future<Output = Result<Option<AppliedMark>, StateMachineError>> + Send>>;
 
 /// A deterministic machine over a replicated log. It is driven by one task, in order.
@@ -107,25 +107,27 @@ pub trait StateMachine: Send + 'static {
     /// How far the stored state had been applied at start.
     fn applied(&self) -> AppliedMark;
 
-    /// How many bytes of entries the next call of [`Self::apply`] should get at most. A larger entry comes alone.
+    /// How many bytes of entries the next call of [`Self::apply`] should get at most. A larger entry comes
+    /// alone.
     fn max_batch_bytes(&mut self) -> impl Future<Output = usize> + Send {
         std::future::ready(usize::MAX)
     }
 
-    /// Applies entries in order, and stores `mark` together with their effects, now or later. Returns one list of replies for
-    /// each entry, with one reply for each command. A refusal is a reply; an error stops the node.
+    /// Applies entries in order, and stores `mark` together with their effects, now or later. Returns one
+    /// list of replies for each entry, with one reply for each command. A refusal is a reply; an error stops
+    /// the node.
     fn apply(
         &mut self,
         entries: Vec<Entry<Self::Command>>,
         mark: AppliedMark,
     ) -> impl Future<Output = Result<Vec<Vec<Self::Reply>>, StateMachineError>> + Send;
 
-    /// The [rolling hash](crate::replica) after each entry of the last call of [`Self::apply`]. After a start or
-    /// [`Self::install`], that of the stored state. Empty while the machine keeps no hash.
+    /// The [rolling hash](crate::replica) after each entry of the last call of [`Self::apply`]. After a start
+    /// or [`Self::install`], that of the stored state. Empty while the machine keeps no hash.
     fn hashes(&self) -> &[ReplicaHash];
 
-    /// Begins to make the applied entries survive a power loss. No entry is applied during this call, so leave all waiting for
-    /// the disk to the returned future.
+    /// Begins to make the applied entries survive a power loss. No entry is applied during this call, so
+    /// leave all waiting for the disk to the returned future.
     fn begin_checkpoint(&mut self) -> impl Future<Output = Result<Checkpoint, StateMachineError>> + Send;
 
     /// Begins a [`Checkpoint`] and waits for its end.
@@ -133,16 +135,16 @@ pub trait StateMachine: Send + 'static {
         async { self.begin_checkpoint().await?.await }
     }
 
-    /// The whole state, for a node that is too far behind to catch up from the log. It holds all that is applied, unless
-    /// another snapshot is still open. It is never older than the last checkpoint.
+    /// The whole state, for a node that is too far behind to catch up from the log. It holds all that is
+    /// applied, unless another snapshot is still open. It is never older than the last checkpoint.
     fn snapshot(&self) -> PendingSnapshot;
 
-    /// Replaces the state with a copy, atomically even in a crash. The file is checked first, and may be moved away. Whoever
-    /// has written it must have verified its checksum: a large one is not read again.
+    /// Replaces the state with a copy, atomically even in a crash. The file is checked first, and may be
+    /// moved away. Whoever has written it must have verified its checksum: a large one is not read again.
     fn install(&mut self, file: SnapshotFile) -> impl Future<Output = Result<(), StateMachineError>> + Send;
 
-    /// Stores the applied state, so that others can open it. Called before the machine is dropped at an orderly end; otherwise
-    /// the log is applied again.
+    /// Stores the applied state, so that others can open it. Called before the machine is dropped at an
+    /// orderly end; otherwise the log is applied again.
     fn close(&mut self) -> impl Future<Output = Result<(), StateMachineError>> + Send {
         std::future::ready(Ok(()))
     }
@@ -159,7 +161,8 @@ pub trait MemoryMachine: Default + Send + 'static {
 
     /// Applies one entry: one reply for each command. Cannot fail; a refusal is a reply.
     fn apply(&mut self, entry: &Entry<Self::Command>) -> Vec<Self::Reply>;
-    /// The [rolling hash](crate::replica) of the applied entries, if the machine keeps one. It is part of the encoded state.
+    /// The [rolling hash](crate::replica) of the applied entries, if the machine keeps one. It is part of the
+    /// encoded state.
     fn replica_hash(&self) -> Option<u64> {
         None
     }

@@ -43,12 +43,12 @@ impl From<i64> for Value {
 
 /// Begins spans. A node without a collector has no tracer. Never waits.
 pub trait Tracer: Send + Sync + 'static {
-    /// Begins a span below `parent`, a [trace context](crate::trace), or in a new trace if there is none. If the trace is not
-    /// sampled, nothing is recorded.
+    /// Begins a span below `parent`, a [trace context](crate::trace), or in a new trace if there is none. If
+    /// the trace is not sampled, nothing is recorded.
     fn begin(&self, name: String, kind: SpanKind, parent: Option<&str>) -> Arc<dyn Span>;
 
-    /// The context of the span that contains the calls to a transaction's participants. Every node derives it from the
-    /// transaction's id.
+    /// The context of the span that contains the calls to a transaction's participants. Every node derives it
+    /// from the transaction's id.
     fn transaction(&self, id: u128) -> Arc<str>;
 
     /// Records that span, and links it with the one in which the transaction was begun.
@@ -57,8 +57,8 @@ pub trait Tracer: Send + Sync + 'static {
 
 /// Work under way. It ends when the last copy is dropped.
 pub trait Span: Debug + Send + Sync {
-    /// The [trace context](crate::trace) for work within this span. If the span is not recorded, this is its parent's
-    /// context, unchanged.
+    /// The [trace context](crate::trace) for work within this span. If the span is not recorded, this is its
+    /// parent's context, unchanged.
     fn context(&self) -> Arc<str>;
 
     /// Sets an attribute.

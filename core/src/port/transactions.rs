@@ -1,5 +1,5 @@
-//! What transactions and sagas need from the rest of the hub: held messages and an archive in the message store, and notifications
-//! of their progress.
+//! What transactions and sagas need from the rest of the hub: held messages and an archive in the message
+//! store, and notifications of their progress.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,8 +33,8 @@ pub struct HeldMessage {
 /// The decision on a held message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HoldResolution {
-    /// Deliver it: it becomes `pending`, due at its scheduled time, or now. The time for which it was held does not count
-    /// towards its age.
+    /// Deliver it: it becomes `pending`, due at its scheduled time, or now. The time for which it was held
+    /// does not count towards its age.
     Release,
     /// Never deliver it: it becomes `cancelled`.
     Drop {
@@ -55,21 +55,23 @@ impl From<Outcome> for HoldResolution {
 
 /// The transactions' part of the message store. Everything written here is durable when a call returns.
 ///
-/// A message that is accepted with a [`HoldKind`] is `held`: it cannot be claimed, published or cancelled, and does not count.
-/// Like any other message, it is refused while its target's backlog is full, and it expires. It does not count towards the
-/// backlog until it is released, and a released message is never refused.
+/// A message that is accepted with a [`HoldKind`] is `held`: it cannot be claimed, published or cancelled,
+/// and does not count. Like any other message, it is refused while its target's backlog is full, and it
+/// expires. It does not count towards the backlog until it is released, and a released message is never
+/// refused.
 #[async_trait]
 pub trait TransactionStore: Send + Sync + 'static {
-    /// Applies decisions to held messages, at most 10,000. A message that is not held stays as is, so a decision may be
-    /// repeated. Returns the state of each message afterwards, in order; `None` if there is no such message.
+    /// Applies decisions to held messages, at most 10,000. A message that is not held stays as is, so a
+    /// decision may be repeated. Returns the state of each message afterwards, in order; `None` if there is
+    /// no such message.
     async fn end_hold(
         &self,
         messages: Vec<(MessageId, HoldResolution)>,
         deadline: Instant,
     ) -> Result<Vec<Option<Status>>, StoreError>;
 
-    /// Messages that were held before `before`, oldest first, only those after `after`; at most `limit`. Leaves out the
-    /// copies that wait for a backfill.
+    /// Messages that were held before `before`, oldest first, only those after `after`; at most `limit`.
+    /// Leaves out the copies that wait for a backfill.
     async fn held(
         &self,
         before: Timestamp,
@@ -77,12 +79,12 @@ pub trait TransactionStore: Send + Sync + 'static {
         limit: u32,
     ) -> Result<Vec<HeldMessage>, StoreError>;
 
-    /// How much is held for each target, without the copies that wait for a backfill. Reads each held message, and sees every
-    /// write acknowledged before the call.
+    /// How much is held for each target, without the copies that wait for a backfill. Reads each held
+    /// message, and sees every write acknowledged before the call.
     async fn held_sizes(&self, deadline: Instant) -> Result<Vec<(ServiceName, BacklogSize)>, StoreError>;
 
-    /// Writes at most 1,000 groups of rows to the archive. The rows of a group are written together, and one that is already
-    /// there stays as is.
+    /// Writes at most 1,000 groups of rows to the archive. The rows of a group are written together, and one
+    /// that is already there stays as is.
     async fn write_archive(&self, groups: Vec<Vec<ArchiveRow>>, deadline: Instant) -> Result<(), StoreError>;
 
     /// The record of a row in the archive. Sees every write acknowledged before the call.
@@ -105,8 +107,8 @@ pub trait TransactionStore: Send + Sync + 'static {
         read.map_err(|error| StoreError::Corrupt(format!("archived transaction {id}: {error}")))
     }
 
-    /// The archived transaction that `owner` began with this idempotency key, as it ended. Those that version 0.1 archived are
-    /// not found by their keys.
+    /// The archived transaction that `owner` began with this idempotency key, as it ended. Those that version
+    /// 0.1 archived are not found by their keys.
     async fn archived_by_key(
         &self,
         owner: &str,
@@ -144,8 +146,9 @@ pub trait TransactionStore: Send + Sync + 'static {
         self.archived_saga(SagaId(id), deadline).await
     }
 
-    /// Deletes transactions and sagas that ended more than `retention` ago, at most `limit` of them. Returns whether there may
-    /// be more. Done by the node in charge of the store, as for [`MessageStore::sweep`](super::MessageStore::sweep).
+    /// Deletes transactions and sagas that ended more than `retention` ago, at most `limit` of them. Returns
+    /// whether there may be more. Done by the node in charge of the store, as for
+    /// [`MessageStore::sweep`](super::MessageStore::sweep).
     async fn prune_archive(
         &self,
         retention: Duration,
@@ -181,8 +184,8 @@ impl WaitUntil {
 /// Tells about the progress of transactions and sagas, on any node.
 #[async_trait]
 pub trait TransactionNotifier: Send + Sync + 'static {
-    /// Waits until `known` has got this far, or the deadline has passed. Returns the newest state that this node has seen.
-    /// Does not poll.
+    /// Waits until `known` has got this far, or the deadline has passed. Returns the newest state that this
+    /// node has seen. Does not poll.
     async fn wait(
         &self,
         last_seen: Arc<Transaction>,
@@ -190,6 +193,7 @@ pub trait TransactionNotifier: Send + Sync + 'static {
         deadline: Instant,
     ) -> Arc<Transaction>;
 
-    /// Waits until the saga has ended or is stuck, in a state at or after `revision`. The caller limits the time.
+    /// Waits until the saga has ended or is stuck, in a state at or after `revision`. The caller limits the
+    /// time.
     async fn wait_for_saga(&self, id: SagaId, revision: u64);
 }

@@ -1,5 +1,5 @@
-//! Which addresses the hub may call. Checked when a URL is registered and again for every connection, on the very address
-//! that is connected to.
+//! Which addresses the hub may call. Checked when a URL is registered and again for every connection, on the
+//! very address that is connected to.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -64,7 +64,8 @@ impl AddressPolicy {
         if ours && self.hub_ports.contains(&address.port()) { Err(BlockedAddress::HubPort) } else { Ok(()) }
     }
 
-    /// Whether any port of this address may be called. An IPv4-mapped IPv6 address is treated as the IPv4 address.
+    /// Whether any port of this address may be called. An IPv4-mapped IPv6 address is treated as the IPv4
+    /// address.
     pub fn check_ip(&self, ip: IpAddr) -> Result<(), BlockedAddress> {
         let ip = ip.to_canonical();
         match ip {

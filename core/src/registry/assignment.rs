@@ -1,5 +1,5 @@
-//! Which node checks an instance: the live node with the highest hash for it (rendezvous hashing). When a node joins or
-//! leaves, only its own instances move. The next node in the order gives a second opinion.
+//! Which node checks an instance: the live node with the highest hash for it (rendezvous hashing). When a
+//! node joins or leaves, only its own instances move. The next node in the order gives a second opinion.
 
 use std::collections::BTreeSet;
 

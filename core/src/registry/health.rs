@@ -15,8 +15,8 @@ pub enum Health {
     Passing,
     /// It answers that it is busy (429).
     Warning,
-    /// It does not answer, or reports a fault: it gets no deliveries and is left out of discovery, unless too few others
-    /// are left.
+    /// It does not answer, or reports a fault: it gets no deliveries and is left out of discovery, unless too
+    /// few others are left.
     Critical,
 }
 
@@ -116,8 +116,8 @@ impl HealthTracker {
         self.current
     }
 
-    /// Takes back a change to critical that another node did not confirm: the state is still `current`, and the next bad result
-    /// proposes the change again.
+    /// Takes back a change to critical that another node did not confirm: the state is still `current`, and
+    /// the next bad result proposes the change again.
     pub const fn revert(&mut self, current: Health, check: &HealthCheck) {
         *self = Self { current, candidate: Health::Critical, consecutive: check.unhealthy.saturating_sub(1) };
     }

@@ -116,8 +116,8 @@ pub struct DeliverySettings {
     pub path: Arc<str>,
     /// Time limit for an attempt, 100 ms to 300 s; default 10 s.
     pub timeout_ms: u32,
-    /// Maximum attempts at a time on one node, 1 to 10,000. The adaptive limit stays at or below it. The default of a
-    /// registration depends on the cluster; the one here is valid in all formats.
+    /// Maximum attempts at a time on one node, 1 to 10,000. The adaptive limit stays at or below it. The
+    /// default of a registration depends on the cluster; the one here is valid in all formats.
     pub max_concurrency: u16,
     /// Extra headers for every delivery: lower-case names, none hop-by-hop, none of the hub's own.
     pub headers: Vec<(Arc<str>, Arc<str>)>,
@@ -143,7 +143,8 @@ impl DeliverySettings {
     /// The highest valid `rate_per_second`.
     pub const MAX_PER_SECOND: u32 = 100_000;
 
-    /// How deliveries are spread over time, if their rate is limited: at most a tenth of a second's worth at once.
+    /// How deliveries are spread over time, if their rate is limited: at most a tenth of a second's worth at
+    /// once.
     #[must_use]
     pub fn rate(&self) -> Option<Rate> {
         let each_second = self.rate_per_second?;
@@ -277,15 +278,16 @@ impl Service {
         self.delivery.max_age_s.map(|seconds| Duration::from_secs(seconds.into()))
     }
 
-    /// If fewer instances than this (in percent) are healthy, all are used, because the fault may be the hub's.
+    /// If fewer instances than this (in percent) are healthy, all are used, because the fault may be the
+    /// hub's.
     pub const PROTECT_PERCENT: usize = 30;
     /// While most instances look dead, each stays registered for at least this long.
     pub const DEREGISTER_GRACE: Duration = Duration::from_secs(86_400);
     /// Default path for calls about transactions.
     pub const TRANSACTIONS_PATH: &'static str = "/transactions";
 
-    /// Whether so few instances look healthy that all are used, except those under maintenance. If they really are dead, the
-    /// breaker stops deliveries.
+    /// Whether so few instances look healthy that all are used, except those under maintenance. If they
+    /// really are dead, the breaker stops deliveries.
     #[must_use]
     pub fn is_protected(&self) -> bool {
         let standing = self.instances.values().filter(|instance| !instance.maintenance).count();
@@ -293,9 +295,9 @@ impl Service {
         available * 100 < standing * Self::PROTECT_PERCENT
     }
 
-    /// How long a critical instance stays registered at least. While most instances look dead, the fault may be the hub's. If
-    /// some are healthy, the dead ones may still be removed after a day: otherwise, instances of past releases would protect each
-    /// other for ever. If none is healthy, all stay.
+    /// How long a critical instance stays registered at least. While most instances look dead, the fault may
+    /// be the hub's. If some are healthy, the dead ones may still be removed after a day: otherwise,
+    /// instances of past releases would protect each other for ever. If none is healthy, all stay.
     #[must_use]
     pub fn deregister_grace(&self) -> Duration {
         if !self.is_protected() {

@@ -1,5 +1,5 @@
-//! The syntax of a target's URL: our own grammar, narrow and in ASCII, because replicas of different versions must agree on
-//! what they accept.
+//! The syntax of a target's URL: our own grammar, narrow and in ASCII, because replicas of different versions
+//! must agree on what they accept.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -154,7 +154,8 @@ fn parse_host(host: &str) -> Result<Host, UrlError> {
     }
 }
 
-/// A path as part of a URL: empty, or `/` and segments of unreserved characters, sub-delimiters, `:`, `@` and `%XX`.
+/// A path as part of a URL: empty, or `/` and segments of unreserved characters, sub-delimiters, `:`, `@` and
+/// `%XX`.
 pub(crate) fn is_plain_path(path: &str) -> bool {
     if path.is_empty() {
         return true;
@@ -180,7 +181,8 @@ fn is_plain_segment(mut bytes: &[u8]) -> bool {
 }
 
 impl TargetUrl {
-    /// The id of an instance that registers without one. It is derived from the URL, so that registering again changes nothing.
+    /// The id of an instance that registers without one. It is derived from the URL, so that registering
+    /// again changes nothing.
     ///
     /// # Errors
     /// The host gives no valid id.

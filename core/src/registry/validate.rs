@@ -1,5 +1,5 @@
-//! The rules for registrations and subscriptions. The API uses them to report every bad field. Every replica applies them again,
-//! so nothing here may depend on configuration, locale or the version of a library.
+//! The rules for registrations and subscriptions. The API uses them to report every bad field. Every replica
+//! applies them again, so nothing here may depend on configuration, locale or the version of a library.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -117,7 +117,8 @@ pub fn check_subscription(subscription: &Subscription) -> Vec<FieldError> {
     errors
 }
 
-/// What is wrong with a signing secret, if anything. Nodes make or check the secrets, so a bad one is the fault of a node.
+/// What is wrong with a signing secret, if anything. Nodes make or check the secrets, so a bad one is the
+/// fault of a node.
 #[must_use]
 pub fn check_secret(secret: &str) -> Option<FieldError> {
     let good = secret.strip_prefix("whsec_").is_some_and(|key| {
@@ -208,7 +209,8 @@ fn check_instances(errors: &mut Vec<FieldError>, registration: &Registration) {
     }
 }
 
-/// Whether this path can be appended to a service's URL: it must start with `/`, and be a plain path of at most 1024 characters.
+/// Whether this path can be appended to a service's URL: it must start with `/`, and be a plain path of at
+/// most 1024 characters.
 #[must_use]
 pub fn is_path(path: &str) -> bool {
     path.starts_with('/') && path.len() <= MAX_PATH && is_plain_path(path)

@@ -1,5 +1,5 @@
-//! The message that tells the sender of a saga how it has ended. It follows from the ended saga alone, so every leader stores the
-//! same one.
+//! The message that tells the sender of a saga how it has ended. It follows from the ended saga alone, so
+//! every leader stores the same one.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! What the leader does next about the current message of a saga. It goes by the stored state of that message, and each
-//! instruction may be repeated.
+//! What the leader does next about the current message of a saga. It goes by the stored state of that
+//! message, and each instruction may be repeated.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use super::{Observation, Outcome, Report, Saga};
 use crate::message::Status;
 use crate::time::Timestamp;
 
-/// How long after its decision a deposed leader may still store a message, or report its end. Its calls have a deadline of a few seconds.
+/// How long after its decision a deposed leader may still store a message, or report its end. Its calls have
+/// a deadline of a few seconds.
 const MAX_WRITE_DELAY: Duration = Duration::from_secs(60);
 
 /// What to do about the current message.
@@ -32,8 +33,8 @@ pub enum Instruction {
 }
 
 impl Saga {
-    /// The next instruction. `message` is `None` if the store does not have it. `now` is a time after it was read, and
-    /// `retention` is how long the store keeps messages that have ended.
+    /// The next instruction. `message` is `None` if the store does not have it. `now` is a time after it was
+    /// read, and `retention` is how long the store keeps messages that have ended.
     #[must_use]
     pub fn instruction(
         &self,
@@ -82,9 +83,10 @@ impl Saga {
         self.cause.is_some() && self.is_before_pivot()
     }
 
-    /// Whether the stored message is the only one for its step that can ever arrive. After the retention, a new leader may have
-    /// stored it a second time. And a deposed leader may do so later, which is harmless only once the message has expired.
-    /// The byte limit on history changes nothing here: it leaves a tombstone until the retention is over.
+    /// Whether the stored message is the only one for its step that can ever arrive. After the retention, a
+    /// new leader may have stored it a second time. And a deposed leader may do so later, which is harmless
+    /// only once the message has expired. The byte limit on history changes nothing here: it leaves a
+    /// tombstone until the retention is over.
     fn is_only_message(&self, now: Timestamp, retention: Duration) -> bool {
         if self.was_restored || self.history.iter().any(|earlier| earlier.step == self.current.step) {
             return false;

@@ -1,8 +1,8 @@
 //! Sagas: steps that run one after the other, and are undone in reverse order if one fails.
 //!
-//! A saga has one current [`Move`], which is one message with a derived id. The leader sends that message, watches it, and reports
-//! its end. The report makes the next move. So each decision is durable before its message exists, and a new leader only has to
-//! send the current message again.
+//! A saga has one current [`Move`], which is one message with a derived id. The leader sends that message,
+//! watches it, and reports its end. The report makes the next move. So each decision is durable before its
+//! message exists, and a new leader only has to send the current message again.
 
 mod definition;
 mod end;

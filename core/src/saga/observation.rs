@@ -1,5 +1,5 @@
-//! What the attempts of a saga's message prove about its work. A service's retry rules decide when the hub gives up, but not
-//! whether the participant has acted, so this goes by the responses themselves.
+//! What the attempts of a saga's message prove about its work. A service's retry rules decide when the hub
+//! gives up, but not whether the participant has acted, so this goes by the responses themselves.
 
 use std::sync::Arc;
 
@@ -23,13 +23,14 @@ pub struct Observation {
     pub status: Status,
     /// What it means for the saga if the message is no longer open.
     pub report: Report,
-    /// Whether the participant has rejected the step for good. Any other refusal says nothing about other calls for that step.
+    /// Whether the participant has rejected the step for good. Any other refusal says nothing about other
+    /// calls for that step.
     pub is_final_rejection: bool,
 }
 
 impl Observation {
-    /// Reads a message with its attempts. `has_unanswered_attempt` is that of its [`Summary`](crate::message::Summary), which
-    /// must not be older than the record.
+    /// Reads a message with its attempts. `has_unanswered_attempt` is that of its
+    /// [`Summary`](crate::message::Summary), which must not be older than the record.
     #[must_use]
     pub fn new(record: &Record, has_unanswered_attempt: bool) -> Self {
         let status = record.status;
@@ -59,7 +60,8 @@ impl Observation {
         Self { status, report: Report { outcome, reply, error: error_of(record) }, is_final_rejection }
     }
 
-    /// Takes into account that a failover can lose an attempt together with its claim, and that a restart looks the same.
+    /// Takes into account that a failover can lose an attempt together with its claim, and that a restart
+    /// looks the same.
     #[must_use]
     pub fn after_database_restart(self) -> Self {
         if self.is_final_rejection || !matches!(self.report.outcome, Outcome::NotSent | Outcome::Rejected) {
@@ -84,7 +86,8 @@ fn may_have_acted(attempt: &Attempt) -> bool {
     !is_unsent(attempt) && !attempt.http_status.is_some_and(is_client_error)
 }
 
-/// Whether a client error is about this message. A 404, a 429 and a release that cannot read it may pass, and a 410 is about the service.
+/// Whether a client error is about this message. A 404, a 429 and a release that cannot read it may pass, and
+/// a 410 is about the service.
 fn is_refusal(attempt: &Attempt) -> bool {
     let ends_retries = attempt.outcome == AttemptOutcome::Rejected;
     Unreadable::of(attempt).is_none()

@@ -69,7 +69,8 @@ pub enum StuckReason {
     ActionFailed,
     /// A compensation has failed.
     CompensationFailed,
-    /// The cluster was restored or recovered, or its database went back in time. The saga may have gone further than the hub knows.
+    /// The cluster was restored or recovered, or its database went back in time. The saga may have gone
+    /// further than the hub knows.
     Restored,
 }
 
@@ -217,7 +218,8 @@ pub struct Saga {
     pub progress: Progress,
     /// Why it compensates. An abort sets this while the current action is still open.
     pub cause: Option<Cause>,
-    /// Whether it was open during a restore or a recovery. Any step may then be done or undone, whatever the moves say.
+    /// Whether it was open during a restore or a recovery. Any step may then be done or undone, whatever the
+    /// moves say.
     pub was_restored: bool,
     /// The moves before the current one, oldest first.
     pub history: Vec<Move>,
@@ -312,7 +314,8 @@ impl Saga {
                 || steps.any(|(index, step)| step.action.target == *service && may_send(index, step)))
     }
 
-    /// Whether this message must not be delivered, because a restore has stopped the saga at it, or the saga has gone on since.
+    /// Whether this message must not be delivered, because a restore has stopped the saga at it, or the saga
+    /// has gone on since.
     #[must_use]
     pub fn withholds(&self, message: MessageId) -> bool {
         if message == self.current.message {
@@ -351,7 +354,8 @@ impl Saga {
         format!("saga:{}", self.id)
     }
 
-    /// JSON text of the replies to the actions that are done. The names of steps hold nothing that JSON escapes.
+    /// JSON text of the replies to the actions that are done. The names of steps hold nothing that JSON
+    /// escapes.
     pub(super) fn replies(&self) -> String {
         let done = self.moves().filter(|one| one.phase == SagaPhase::Action && one.is_done());
         // What an operator has done by hand has no reply, only an earlier rejection.

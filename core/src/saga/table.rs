@@ -18,7 +18,8 @@ pub const MAX_OPEN: usize = 10_000;
 const MAX_OPEN_BYTES: usize = 64 << 20;
 /// The same for those that have ended, so that the state stays small while the archive is unavailable.
 const MAX_ENDED_BYTES: usize = 128 << 20;
-/// How long a saga stays at least after its end. A start that did not find its key in the archive must be applied in that time.
+/// How long a saga stays at least after its end. A start that did not find its key in the archive must be
+/// applied in that time.
 pub const RETENTION: Duration = Duration::from_secs(60);
 
 /// Sagas, with the number and the size of each owner's.

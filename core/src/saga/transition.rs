@@ -70,8 +70,8 @@ impl Saga {
         }
     }
 
-    /// Whether this end of the current message changes the saga. A stuck saga goes on if a replay of its dead letter gets a
-    /// response that decides.
+    /// Whether this end of the current message changes the saga. A stuck saga goes on if a replay of its dead
+    /// letter gets a response that decides.
     pub(super) fn is_moved_by(&self, outcome: Outcome) -> bool {
         match self.progress {
             Progress::Active => true,
@@ -107,7 +107,8 @@ impl Saga {
         true
     }
 
-    /// Makes the saga compensate once its current action has ended. Changes nothing if it compensates already.
+    /// Makes the saga compensate once its current action has ended. Changes nothing if it compensates
+    /// already.
     ///
     /// # Errors
     /// It has reached its pivot, or is completed.
@@ -125,8 +126,8 @@ impl Saga {
 
     /// Repeats the move of this message with a new message.
     ///
-    /// Only a restored saga is stuck before its pivot. It repeats all its actions, because the lost part may have compensated an
-    /// earlier step: that participant then rejects the action.
+    /// Only a restored saga is stuck before its pivot. It repeats all its actions, because the lost part may
+    /// have compensated an earlier step: that participant then rejects the action.
     ///
     /// # Errors
     /// The saga is not stuck at this message.

@@ -1,7 +1,8 @@
 //! Schedules: messages that the hub sends at fixed times.
 //!
-//! The leader first records a [`Firing`] with a derived message id, and then sends it. So a firing has one message id, whichever
-//! leader sends it. The state machine never computes a time, because nodes may have different zone rules.
+//! The leader first records a [`Firing`] with a derived message id, and then sends it. So a firing has one
+//! message id, whichever leader sends it. The state machine never computes a time, because nodes may have
+//! different zone rules.
 //!
 //! A `date` in this module is the [true date](crate::time::Moment), not the cluster's time.
 

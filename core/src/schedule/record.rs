@@ -198,8 +198,8 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// The schedule after a caller has set it on `date`, in the entry `revision`. Without `enabled`, an `old` one stays as it is,
-    /// and a new one is enabled.
+    /// The schedule after a caller has set it on `date`, in the entry `revision`. Without `enabled`, an `old`
+    /// one stays as it is, and a new one is enabled.
     #[must_use]
     pub fn put(
         old: Option<&Self>,
@@ -226,23 +226,23 @@ impl Schedule {
         if definition == *old.definition && enabled == old.enabled {
             return old.clone();
         }
-        // New times, and those of a schedule that was disabled, were not missed. A cursor that is slightly ahead stays, because
-        // the nodes' clocks differ. One that is far ahead comes from a wrong clock.
+        // New times, and those of a schedule that was disabled, were not missed. A cursor that is slightly
+        // ahead stays, because the nodes' clocks differ. One that is far ahead comes from a wrong clock.
         let restarts = definition.timing != old.definition.timing || !old.enabled;
         let is_slightly_ahead = (date..date.plus(MISFIRE_THRESHOLD)).contains(&old.cursor);
         let cursor = if restarts && !is_slightly_ahead { date } else { old.cursor };
         Self { name, definition: Arc::new(definition), enabled, revision, cursor, ..*old }
     }
 
-    /// Whether it may fire by itself. It waits until its last run is sent, so runs stay in order, and do not pile up while the
-    /// store is down.
+    /// Whether it may fire by itself. It waits until its last run is sent, so runs stay in order, and do not
+    /// pile up while the store is down.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.enabled && self.last_run.is_none_or(|run| run.is_sent)
     }
 
-    /// What it does `now`. Beyond what [`CatchUp`] says, a late run is left out if its TTL is over, or if it would make the
-    /// schedule skip a newer one that is due.
+    /// What it does `now`. Beyond what [`CatchUp`] says, a late run is left out if its TTL is over, or if it
+    /// would make the schedule skip a newer one that is due.
     #[must_use]
     pub fn due(&self, timetable: &Timetable, now: Timestamp) -> Due {
         let definition = &self.definition;
@@ -255,7 +255,8 @@ impl Schedule {
         if has_expired || is_superseded { Due::Missed(date) } else { due }
     }
 
-    /// The filter that lists the messages of its runs. With a correlation id of its own, other messages may pass, too.
+    /// The filter that lists the messages of its runs. With a correlation id of its own, other messages may
+    /// pass, too.
     #[must_use]
     pub fn run_filter(&self) -> Filter {
         let message = &self.definition.message;
@@ -280,7 +281,8 @@ impl Schedule {
     }
 }
 
-/// A run whose message the store may not have yet. It is sent even if its schedule is changed or deleted meanwhile.
+/// A run whose message the store may not have yet. It is sent even if its schedule is changed or deleted
+/// meanwhile.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Firing {
     /// The schedule.

@@ -147,7 +147,8 @@ fn parse_cron(expression: &str) -> Result<Cron, FieldError> {
         check_fields(&parser, &fields).map_err(|detail| invalid(&detail))?;
     }
     let cron = parser.parse(&fields.join(" ")).map_err(|error| invalid(&format!("is invalid: {error}")))?;
-    // The calendar repeats, so the last years that the library searches stand for all. This keeps a refusal quick.
+    // The calendar repeats, so the last years that the library searches stand for all. This keeps a refusal
+    // quick.
     let late_start = jiff::civil::date(4950, 1, 1).at(0, 0, 0, 0);
     match cron.find_next_occurrence(&late_start, true) {
         Ok(_) => Ok(cron),
@@ -155,7 +156,8 @@ fn parse_cron(expression: &str) -> Result<Cron, FieldError> {
     }
 }
 
-/// Names the field that is wrong, which the parser does not. Also refuses a step such as `*/90`, which would fire every hour.
+/// Names the field that is wrong, which the parser does not. Also refuses a step such as `*/90`, which would
+/// fire every hour.
 fn check_fields(parser: &CronParser, fields: &[&str]) -> Result<(), String> {
     for (index, (field, (name, first, values))) in fields.iter().zip(CRON_FIELDS).enumerate() {
         let mut steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse::<u32>().ok());

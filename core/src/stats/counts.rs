@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::id::ServiceName;
 use crate::message::Extras;
 
-/// The upper bounds of the histogram of attempts, in milliseconds. The last is the longest lease. Nodes exchange histograms, so
-/// all versions must have the same bounds.
+/// The upper bounds of the histogram of attempts, in milliseconds. The last is the longest lease. Nodes
+/// exchange histograms, so all versions must have the same bounds.
 const DURATION_BOUNDS_MS: [u32; 18] = [
     1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 60_000, 300_000, 3_600_000,
     43_200_000,
@@ -74,8 +74,8 @@ impl Counts {
         (attempts > 0).then(|| self.failed as f64 / attempts as f64)
     }
 
-    /// The 95th percentile of the attempts' durations, interpolated within its bucket, and never above the longest; `None` without
-    /// attempts.
+    /// The 95th percentile of the attempts' durations, interpolated within its bucket, and never above the
+    /// longest; `None` without attempts.
     #[must_use]
     pub fn p95_ms(&self) -> Option<f64> {
         let counts = self.durations.map(f64::from);

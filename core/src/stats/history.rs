@@ -9,9 +9,11 @@ use crate::access::Denial;
 use crate::id::ServiceName;
 use crate::time::Timestamp;
 
-/// Most flows and most backlogs in one step. Busy flows come early in a step, so it is the rare ones that are left out.
+/// Most flows and most backlogs in one step. Busy flows come early in a step, so it is the rare ones that are
+/// left out.
 const MAX_PER_STEP: usize = 1_500;
-/// Most different denials of one service in one step. It chooses their types, and must not hide those of others.
+/// Most different denials of one service in one step. It chooses their types, and must not hide those of
+/// others.
 const MAX_DENIALS_PER_SERVICE: usize = 50;
 
 /// Most flows in a report, and most denials.

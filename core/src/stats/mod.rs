@@ -1,4 +1,5 @@
-//! Traffic statistics: who sends how much to whom. Each node counts its own work in memory, and the API adds up their reports.
+//! Traffic statistics: who sends how much to whom. Each node counts its own work in memory, and the API adds
+//! up their reports.
 
 mod counts;
 mod history;

@@ -1,4 +1,5 @@
-//! The last reports of relays, and what they say about each service's outbox. A relay may report to another node each time.
+//! The last reports of relays, and what they say about each service's outbox. A relay may report to another
+//! node each time.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -14,7 +15,8 @@ pub const STUCK_AFTER: Duration = Duration::from_secs(60);
 /// A relay reports every few seconds. This leaves time for its restart.
 const SILENT_AFTER: Duration = Duration::from_secs(45);
 
-/// While other tables of its service are relayed, a table without a relay shows for this long. It may be gone with its replica.
+/// While other tables of its service are relayed, a table without a relay shows for this long. It may be gone
+/// with its replica.
 const LOST_TABLE_RETENTION: Duration = Duration::from_secs(3_600);
 
 const MAX_SERVICES: usize = 1_000;

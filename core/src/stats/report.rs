@@ -173,20 +173,23 @@ pub struct Report {
     pub denials: HashMap<Denial, u64>,
     /// Whether there were more flows than a node keeps. The steps of all targets still count them.
     pub is_truncated: bool,
-    /// How long ago a consumer of each service last polled this node, whatever the period. Nodes of version 0.3 leave it out.
-    /// It says something only with the node's uptime, so [`Self::merge`] ignores it.
+    /// How long ago a consumer of each service last polled this node, whatever the period. Nodes of version
+    /// 0.3 leave it out. It says something only with the node's uptime, so [`Self::merge`] ignores it.
     #[serde(default)]
     pub poll_ages: Option<HashMap<ServiceName, Duration>>,
-    /// How long ago an attempt for each service last succeeded, whatever the period. Nodes of version 0.5 leave it out.
+    /// How long ago an attempt for each service last succeeded, whatever the period. Nodes of version 0.5
+    /// leave it out.
     #[serde(default)]
     pub delivery_ages: HashMap<ServiceName, Duration>,
     /// The same for the attempts that failed.
     #[serde(default)]
     pub failure_ages: HashMap<ServiceName, Duration>,
-    /// What limits each service with waiting messages, whatever the period. Nodes of version 0.4 leave it out.
+    /// What limits each service with waiting messages, whatever the period. Nodes of version 0.4 leave it
+    /// out.
     #[serde(default)]
     pub bottlenecks: Bottlenecks,
-    /// The last reports of relays to this node. Nodes of version 0.4 leave it out, and [`Self::merge`] ignores it.
+    /// The last reports of relays to this node. Nodes of version 0.4 leave it out, and [`Self::merge`]
+    /// ignores it.
     #[serde(default)]
     pub relays: Option<Vec<AgedRelayReport>>,
     /// What this node has refused lately. Nodes of version 0.5 leave it out, and [`Self::merge`] ignores it.

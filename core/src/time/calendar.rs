@@ -1,11 +1,13 @@
-//! Dates in text while the cluster's time is ahead of the calendar (see [`Moment`]). Stored and compared times stay in the
-//! cluster's time. Only text that people and other programs read or write is converted, wherever a date appears in it.
+//! Dates in text while the cluster's time is ahead of the calendar (see [`Moment`]). Stored and compared
+//! times stay in the cluster's time. Only text that people and other programs read or write is converted,
+//! wherever a date appears in it.
 
 use hub_types::time::with_calendar_offset;
 
 use super::Moment;
 
-/// While `work` runs, times are written as true dates, and dates that are read are converted to the cluster's time.
+/// While `work` runs, times are written as true dates, and dates that are read are converted to the cluster's
+/// time.
 pub fn with_dates<T>(now: Moment, work: impl FnOnce() -> T) -> T {
     let ahead = now.time.as_millis().saturating_sub(now.date.as_millis());
     with_calendar_offset(ahead, work)

@@ -1,5 +1,5 @@
-//! A leader's clock. It starts at the median of the voters' clocks, and then follows the leader's own boot-time clock, slewed
-//! gently towards the median. It never goes back and never jumps.
+//! A leader's clock. It starts at the median of the voters' clocks, and then follows the leader's own
+//! boot-time clock, slewed gently towards the median. It never goes back and never jumps.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ pub struct ClockSample {
     pub node: NodeId,
     /// Its time.
     pub wall: Timestamp,
-    /// Its hub time and date, if it is another node whose clock has settled. Nodes before 0.5 do not report them.
+    /// Its hub time and date, if it is another node whose clock has settled. Nodes before 0.5 do not report
+    /// them.
     pub moment: Option<Moment>,
 }
 
@@ -73,12 +74,12 @@ impl LeaderClock {
     /// The clock is slewed by at most one part in this many.
     const SLEW_DIVISOR: i64 = 10;
 
-    /// Starts a term at the median of the samples, but not before `floor`, the newest time in the state. Without samples it
-    /// starts at the floor.
+    /// Starts a term at the median of the samples, but not before `floor`, the newest time in the state.
+    /// Without samples it starts at the floor.
     #[must_use]
     pub fn start(samples: &[ClockSample], floor: Timestamp, since_boot: Duration) -> Self {
-        // A running node knows the time. Without one, the cluster may have been down for any time, but a clock that is behind
-        // the state is probably slow.
+        // A running node knows the time. Without one, the cluster may have been down for any time, but a
+        // clock that is behind the state is probably slow.
         let running = samples.iter().filter_map(|sample| sample.moment).map(|moment| moment.time).min();
         let walls = samples.iter().map(|sample| sample.wall);
         let slowest_plausible = walls.filter(|wall| floor.since(*wall) <= Self::TOLERANCE).min();
@@ -97,8 +98,9 @@ impl LeaderClock {
         Timestamp::from_millis(self.micros(since_boot).div_euclid(1_000))
     }
 
-    /// Takes a new round of samples: from now on the clock is slewed towards their median. Returns the voters that are too
-    /// far off. A lone node's wall clock is no authority over its own boot-time clock, so one sample changes nothing.
+    /// Takes a new round of samples: from now on the clock is slewed towards their median. Returns the voters
+    /// that are too far off. A lone node's wall clock is no authority over its own boot-time clock, so one
+    /// sample changes nothing.
     pub fn adjust(&mut self, samples: &[ClockSample], since_boot: Duration) -> Vec<SkewedClock> {
         if samples.len() < 2 {
             return Vec::new();
@@ -108,8 +110,8 @@ impl LeaderClock {
             self.anchor = self.micros(since_boot);
             self.anchor_boot = self.anchor_boot.max(since_boot);
             let offset = median.as_millis().saturating_mul(1_000).saturating_sub(self.anchor);
-            // If it is far ahead of the true time after a clock was wrong, it goes on at normal speed, so that durations are
-            // correct.
+            // If it is far ahead of the true time after a clock was wrong, it goes on at normal speed, so
+            // that durations are correct.
             let far = i64::try_from(Self::TOLERANCE.as_micros()).unwrap_or(i64::MAX);
             self.offset = if offset < -far { 0 } else { offset };
         }
@@ -133,8 +135,8 @@ impl LeaderClock {
     }
 }
 
-/// Returns the median of the clocks that are within tolerance of the overall median, and the other clocks. A clock that cannot be
-/// right counts only if no other one can be.
+/// Returns the median of the clocks that are within tolerance of the overall median, and the other clocks. A
+/// clock that cannot be right counts only if no other one can be.
 fn split_outliers(samples: &[ClockSample], hub_time: Timestamp) -> (Option<Timestamp>, Vec<SkewedClock>) {
     let expected = expected_wall(samples, hub_time);
     let walls = || samples.iter().map(|sample| sample.wall);
@@ -149,15 +151,16 @@ fn split_outliers(samples: &[ClockSample], hub_time: Timestamp) -> (Option<Times
     (median(walls().filter(|wall| agree(*wall, middle)), expected), off)
 }
 
-/// What a correct clock shows. If hub time is ahead of all clocks, it says nothing about them, but the date of another node does.
+/// What a correct clock shows. If hub time is ahead of all clocks, it says nothing about them, but the date
+/// of another node does.
 fn expected_wall(samples: &[ClockSample], hub_time: Timestamp) -> Timestamp {
     let is_ahead = samples.iter().all(|sample| hub_time.since(sample.wall) > LeaderClock::TOLERANCE);
     let date = samples.iter().filter_map(|sample| sample.moment).map(|moment| moment.date).min();
     date.filter(|_| is_ahead).unwrap_or(hub_time)
 }
 
-/// Of two middle clocks, the lower one counts, because hub time can never be set back. The upper one counts if only it agrees with
-/// `expected`.
+/// Of two middle clocks, the lower one counts, because hub time can never be set back. The upper one counts
+/// if only it agrees with `expected`.
 fn median(walls: impl Iterator<Item = Timestamp>, expected: Timestamp) -> Option<Timestamp> {
     let mut walls: Vec<Timestamp> = walls.collect();
     walls.sort_unstable();

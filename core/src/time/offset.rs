@@ -1,5 +1,5 @@
-//! How far the cluster's time is ahead of the calendar. The cluster's time never goes back, so an error from a wrong clock at
-//! bootstrap remains. Durations are still correct, but other programs need the true date.
+//! How far the cluster's time is ahead of the calendar. The cluster's time never goes back, so an error from
+//! a wrong clock at bootstrap remains. Durations are still correct, but other programs need the true date.
 
 use std::time::Duration;
 
@@ -45,8 +45,9 @@ impl CalendarOffset {
     /// Rounds in a row that a new value needs, so that a clock that is briefly wrong changes nothing.
     const CONFIRM_ROUNDS: u8 = 3;
 
-    /// The lead in milliseconds, rounded to seconds. Each node measures it a little differently. Rounding usually makes them show
-    /// the same date for the same moment, but near half a second they can differ by one second.
+    /// The lead in milliseconds, rounded to seconds. Each node measures it a little differently. Rounding
+    /// usually makes them show the same date for the same moment, but near half a second they can differ by
+    /// one second.
     #[must_use]
     pub const fn millis(self) -> i64 {
         self.millis.saturating_add(500).div_euclid(1_000) * 1_000
@@ -58,8 +59,8 @@ impl CalendarOffset {
         self.measured
     }
 
-    /// Notes that the cluster's time turned out to be later by this much. Once it is known to be ahead, even small amounts
-    /// count, because a start brings many of them.
+    /// Notes that the cluster's time turned out to be later by this much. Once it is known to be ahead, even
+    /// small amounts count, because a start brings many of them.
     pub fn on_jump(&mut self, by: Duration) {
         let by = i64::try_from(by.as_millis()).unwrap_or(i64::MAX);
         if by > Self::TOLERANCE_MS || self.millis != 0 {
@@ -67,8 +68,9 @@ impl CalendarOffset {
         }
     }
 
-    /// Takes a round of samples: the cluster's time, and the median of the clocks. The first round is believed, since nothing
-    /// better is known; a value that contradicts an earlier one has to appear three times.
+    /// Takes a round of samples: the cluster's time, and the median of the clocks. The first round is
+    /// believed, since nothing better is known; a value that contradicts an earlier one has to appear three
+    /// times.
     pub fn observe(&mut self, time: Timestamp, median: Timestamp) {
         let found = time.as_millis().saturating_sub(median.as_millis());
         let is_first = !std::mem::replace(&mut self.measured, true);

@@ -1,8 +1,8 @@
 //! A backfill gives one subscriber the stored publications of a topic. A [job](crate::job) copies them.
 //!
-//! For a new subscription, the past must arrive before the present. So the fan-out stores its copies with an ordering key as
-//! held. They are durable, and hold up nobody else. Once the job has ended, the leader releases them in order, while more arrive.
-//! The [`BackfillPhase`]s hand the last ones over to the fan-out.
+//! For a new subscription, the past must arrive before the present. So the fan-out stores its copies with an
+//! ordering key as held. They are durable, and hold up nobody else. Once the job has ended, the leader
+//! releases them in order, while more arrive. The [`BackfillPhase`]s hand the last ones over to the fan-out.
 
 use std::sync::Arc;
 

@@ -63,7 +63,8 @@ impl<'a> Publication<'a> {
         self.subscribers.len()
     }
 
-    /// The copies. Their ids are the same whenever they are made, and their age counts from `now`. `max_age` is that of the hub.
+    /// The copies. Their ids are the same whenever they are made, and their age counts from `now`. `max_age`
+    /// is that of the hub.
     pub fn copies(&self, now: Timestamp, max_age: Duration) -> impl Iterator<Item = NewMessage> {
         let template = NewMessage::derive(self.message, Derivation::Copy, now, max_age);
 
@@ -145,7 +146,8 @@ impl<'a> Publication<'a> {
     }
 }
 
-/// Why a message that was sent to an earlier owner of its topic's name becomes a dead letter; `None` if it is fanned out.
+/// Why a message that was sent to an earlier owner of its topic's name becomes a dead letter; `None` if it is
+/// fanned out.
 #[must_use]
 pub fn misdirection(message: &Message, state: &State) -> Option<&'static str> {
     if message.saga_id().is_some() {
@@ -166,8 +168,8 @@ pub fn is_publication(record: &Record) -> bool {
     record.message.topic_as_of().is_some() || copies_of(record).is_some()
 }
 
-/// The subscribers and the ids of their copies; `None` unless the record is a publication that was fanned out. Needs the
-/// last attempt.
+/// The subscribers and the ids of their copies; `None` unless the record is a publication that was fanned
+/// out. Needs the last attempt.
 #[must_use]
 pub fn copies_of(record: &Record) -> Option<Vec<(ServiceName, MessageId)>> {
     let subscribers = recorded_subscribers(record.attempts.last()?)?;
@@ -178,7 +180,8 @@ pub fn copies_of(record: &Record) -> Option<Vec<(ServiceName, MessageId)>> {
     Some(subscribers.into_iter().map(with_id).collect())
 }
 
-/// Whether the publication has recorded a copy for the subscriber; `None` if it was not fanned out. Needs the last attempt.
+/// Whether the publication has recorded a copy for the subscriber; `None` if it was not fanned out. Needs the
+/// last attempt.
 #[must_use]
 pub fn has_copy_for(record: &Record, subscriber: &ServiceName) -> Option<bool> {
     Some(recorded_subscribers(record.attempts.last()?)?.contains(subscriber))
@@ -189,7 +192,8 @@ fn recorded_subscribers(attempt: &Attempt) -> Option<Vec<ServiceName>> {
     serde_json::from_str(response).ok().map(|response: FanOutResponse| response.subscribers)
 }
 
-/// The attempt of a fan-out with one more subscriber; `None` if it has that one already, or is another attempt.
+/// The attempt of a fan-out with one more subscriber; `None` if it has that one already, or is another
+/// attempt.
 #[must_use]
 pub fn add_subscriber(attempt: &Attempt, subscriber: &ServiceName) -> Option<Attempt> {
     let mut subscribers = recorded_subscribers(attempt)?;

@@ -1,5 +1,5 @@
-//! Topics. A topic is a service in the mode `topic`, and a publication is an ordinary message to it. The hub consumes the
-//! publication, and stores a copy for each subscriber.
+//! Topics. A topic is a service in the mode `topic`, and a publication is an ordinary message to it. The hub
+//! consumes the publication, and stores a copy for each subscriber.
 
 mod backfill;
 mod copies;

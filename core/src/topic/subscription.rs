@@ -40,7 +40,8 @@ impl Subscription {
     }
 }
 
-/// The entries of a message's metadata that a filter can match: strings, and numbers and booleans as they are written.
+/// The entries of a message's metadata that a filter can match: strings, and numbers and booleans as they are
+/// written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataValues(HashMap<String, String>);
 

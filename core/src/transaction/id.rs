@@ -1,5 +1,5 @@
-//! Ids of transactions. They carry the proof that this cluster issued them, so that "never issued" and "forgotten" are told
-//! apart without keeping anything.
+//! Ids of transactions. They carry the proof that this cluster issued them, so that "never issued" and
+//! "forgotten" are told apart without keeping anything.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,8 +11,9 @@ use crate::control::ArchiveRow;
 use crate::hash::StableHash;
 use crate::id::{IdError, parse_id};
 
-/// A transaction: a UUIDv8 (RFC 9562) of the log index of its first entry (48 bits), a nonce (32 bits) and a proof over both that
-/// is keyed with the cluster's id (42 bits). Ids sort by the order in which they were issued.
+/// A transaction: a UUIDv8 (RFC 9562) of the log index of its first entry (48 bits), a nonce (32 bits) and a
+/// proof over both that is keyed with the cluster's id (42 bits). Ids sort by the order in which they were
+/// issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TransactionId(pub Uuid);
@@ -30,8 +31,8 @@ const fn low_bits(value: u128, bits: u32) -> u128 {
 }
 
 impl TransactionId {
-    /// The id of the transaction that begins at log index `index`. `nonce` tells apart those that begin in one entry, and those
-    /// of an index that came twice since the cluster was recovered.
+    /// The id of the transaction that begins at log index `index`. `nonce` tells apart those that begin in
+    /// one entry, and those of an index that came twice since the cluster was recovered.
     #[must_use]
     pub fn issue(cluster: u128, index: u64, nonce: u32) -> Self {
         let nonce = u128::from(nonce);

@@ -1,8 +1,9 @@
 //! Distributed transactions: two-phase commit as a state machine that the control group replicates.
 //!
-//! Everything here is pure. `record` is a transaction as the cluster has agreed on it, `transition` its steps, `table` all
-//! transactions, and `response` the meaning of participants' responses. The node that leads the control group calls the
-//! participants and reports their responses here; it decides nothing by itself.
+//! Everything here is pure. `record` is a transaction as the cluster has agreed on it, `transition` its
+//! steps, `table` all transactions, and `response` the meaning of participants' responses. The node that
+//! leads the control group calls the participants and reports their responses here; it decides nothing by
+//! itself.
 
 mod branch;
 mod id;

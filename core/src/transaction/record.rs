@@ -11,8 +11,8 @@ use crate::id::{BranchId, MessageId, ServiceName};
 use crate::message::UnknownStatus;
 use crate::time::Timestamp;
 
-/// A cluster that is recovered or restored continues with the next term that is a multiple of this. An ordinary election raises
-/// the term by one, so no cluster gets this far by elections alone.
+/// A cluster that is recovered or restored continues with the next term that is a multiple of this. An
+/// ordinary election raises the term by one, so no cluster gets this far by elections alone.
 pub const RECOVERY_TERM_STEP: u64 = 1 << 20;
 
 /// Where a transaction stands.
@@ -210,8 +210,8 @@ pub struct Transaction {
     pub metadata: Option<Arc<str>>,
     /// Rises when something joins.
     pub version: u64,
-    /// The term of the entry that changed it last. Requests of clients leave it as it is while the transaction
-    /// [may be decided](Self::may_be_decided).
+    /// The term of the entry that changed it last. Requests of clients leave it as it is while the
+    /// transaction [may be decided](Self::may_be_decided).
     pub epoch: u64,
     /// How long it may stay active, in seconds, from each renewal on.
     pub timeout_s: u32,
@@ -255,8 +255,8 @@ impl Transaction {
         }
     }
 
-    /// Whether it has been undecided since before the cluster was last recovered or restored. The cluster may then have lost its
-    /// decision, but a participant may have followed it. `term` is the current one.
+    /// Whether it has been undecided since before the cluster was last recovered or restored. The cluster may
+    /// then have lost its decision, but a participant may have followed it. `term` is the current one.
     #[must_use]
     pub const fn may_be_decided(&self, term: u64) -> bool {
         self.decision().is_none() && self.epoch / RECOVERY_TERM_STEP < term / RECOVERY_TERM_STEP

@@ -80,7 +80,8 @@ pub enum CallResult {
         /// `reason` in the body: for a 409 to `prepare` also `stale_epoch`.
         reason: Option<Arc<str>>,
     },
-    /// An HTTP status that would count if the body did not put it in doubt: a web page, a partial answer, an unknown state.
+    /// An HTTP status that would count if the body did not put it in doubt: a web page, a partial answer, an
+    /// unknown state.
     Unclear {
         /// The status.
         status: u16,
@@ -98,8 +99,8 @@ pub enum PrepareResult {
     Voted(Vote),
     /// It is still working: ask for its status.
     Working,
-    /// The vote is not known, or the participant says that a later leader is already asking (a leader that was really deposed
-    /// will find out): ask again.
+    /// The vote is not known, or the participant says that a later leader is already asking (a leader that
+    /// was really deposed will find out): ask again.
     Unknown,
 }
 
@@ -208,7 +209,8 @@ impl CallResult {
             200..=299 => Phase2Result::Ended(BranchEnd::Done),
             409 if reason.as_deref() == Some(STALE_EPOCH) => Phase2Result::Unknown,
             409 => match state.map(|state| phase2_result(state, call)) {
-                // It refuses a repeat of what it has done, or it still waits for the decision. Neither is a split.
+                // It refuses a repeat of what it has done, or it still waits for the decision. Neither is a
+                // split.
                 Some(result) if !matches!(result, Phase2Result::Ended(BranchEnd::Heuristic { .. })) => result,
                 _ => Phase2Result::Ended(BranchEnd::Heuristic {
                     note: reason_or_status(reason.as_ref(), *status),
@@ -228,7 +230,8 @@ impl CallResult {
             Self::Response { status: 200..=299, state: Some(branch_state), reason } => {
                 vote(*branch_state, reason.as_ref())
             }
-            // The participant has forgotten its work, or its answer makes no sense. Only `prepare` itself can tell more.
+            // The participant has forgotten its work, or its answer makes no sense. Only `prepare` itself can
+            // tell more.
             _ => PrepareResult::Unknown,
         }
     }

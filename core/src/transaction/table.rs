@@ -15,7 +15,8 @@ use crate::time::Timestamp;
 /// How long a transaction is kept here at least after it has ended. The archive answers for it afterwards.
 pub const RETENTION: Duration = Duration::from_secs(60);
 
-/// Most transactions that are kept at a time, open or not, so that the state stays small while the archive is away.
+/// Most transactions that are kept at a time, open or not, so that the state stays small while the archive is
+/// away.
 pub const MAX_TRANSACTIONS: u64 = 300_000;
 
 /// Most bytes of metadata for single participants that are kept at a time.
@@ -63,14 +64,15 @@ impl Transactions {
         self.by_id.get(self.by_key.get(&(Arc::clone(owner), Arc::clone(key)))?)
     }
 
-    /// All of them by id, which is the order in which they began. The map shows what changed between two states.
+    /// All of them by id, which is the order in which they began. The map shows what changed between two
+    /// states.
     #[must_use]
     pub const fn all(&self) -> &OrdMap<TransactionId, Arc<Transaction>> {
         &self.by_id
     }
 
-    /// What became of those that are not as they were in an `earlier` state: `None` of one that was forgotten. What both states
-    /// share is not looked through.
+    /// What became of those that are not as they were in an `earlier` state: `None` of one that was
+    /// forgotten. What both states share is not looked through.
     pub fn changes_since<'a>(
         &'a self,
         earlier: &'a Self,

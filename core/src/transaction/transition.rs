@@ -1,5 +1,5 @@
-//! The steps of a transaction. Each function checks its own guard, and changes nothing if it refuses. A decision never
-//! changes.
+//! The steps of a transaction. Each function checks its own guard, and changes nothing if it refuses. A
+//! decision never changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -155,7 +155,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// The owner asks for votes, or for the commit. A decided transaction does not change; the record holds the decision.
+    /// The owner asks for votes, or for the commit. A decided transaction does not change; the record holds
+    /// the decision.
     ///
     /// # Errors
     /// It is undecided, and not at the version that was expected.
@@ -209,9 +210,9 @@ impl Transaction {
         }
     }
 
-    /// Records votes: all, or one no. Returns whether they suffice. If the transaction [may be decided](Self::may_be_decided), no
-    /// votes mean that its participants were asked, and none knows a decision. From then on it is like any other, with as much
-    /// time as at the start of its phase.
+    /// Records votes: all, or one no. Returns whether they suffice. If the transaction
+    /// [may be decided](Self::may_be_decided), no votes mean that its participants were asked, and none knows
+    /// a decision. From then on it is like any other, with as much time as at the start of its phase.
     pub fn vote(&mut self, votes: &[(BranchId, Vote)], cx: Context) -> bool {
         if votes.is_empty() && self.may_be_decided(cx.term) {
             self.extend_deadline(Timestamp::EPOCH, cx.clock);
@@ -322,7 +323,8 @@ impl Transaction {
         if self.acknowledge(id, &end, cx) { Ok(()) } else { Err(Refused::NotOpen) }
     }
 
-    /// Extends the deadline by the time since `since`, when participants could not be called. Returns whether it moved.
+    /// Extends the deadline by the time since `since`, when participants could not be called. Returns whether
+    /// it moved.
     pub fn extend_deadline(&mut self, since: Timestamp, clock: Timestamp) -> bool {
         let (until, lasts) = match &mut self.phase {
             Phase::Active { until } => (until, Duration::from_secs(self.timeout_s.into())),

@@ -1,5 +1,5 @@
-//! Models of breakers, the cluster, transactions and sagas, which keep a processor busy for a long time. They are a test program
-//! of their own, so that the quick tests run without them.
+//! Models of breakers, the cluster, transactions and sagas, which keep a processor busy for a long time. They
+//! are a test program of their own, so that the quick tests run without them.
 
 #![cfg(test)]
 

@@ -1,4 +1,5 @@
-//! Tests of the domain as a whole: in the bytes of every release, against reference models, and in simulations.
+//! Tests of the domain as a whole: in the bytes of every release, against reference models, and in
+//! simulations.
 
 #![cfg(test)]
 

@@ -9,10 +9,12 @@ use crate::id::ServiceName;
 /// The message type under which a rule allows a sender to enlist the service in its transactions.
 pub const ENLIST_TYPE: &str = "hub.transaction";
 
-/// Begins the name that a manager's pause, breaker setting or job is stored with. Without it, that is an operator's decision.
+/// Begins the name that a manager's pause, breaker setting or job is stored with. Without it, that is an
+/// operator's decision.
 pub const MANAGER_PREFIX: &str = "manager ";
 
-/// Who may send to a service or a topic, and who may subscribe to a topic. In all patterns, `*` stands for any characters.
+/// Who may send to a service or a topic, and who may subscribe to a topic. In all patterns, `*` stands for
+/// any characters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -40,7 +42,8 @@ pub struct AccessRule {
 pub struct AllowedSender {
     /// A pattern of service names.
     pub service: String,
-    /// Patterns of message types; all if left out. `hub.transaction` allows enlisting the target in a transaction.
+    /// Patterns of message types; all if left out. `hub.transaction` allows enlisting the target in a
+    /// transaction.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "not_null")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub message_types: Option<Vec<String>>,
@@ -148,8 +151,8 @@ pub struct RevocationInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 255))]
     pub token_id: Option<String>,
-    /// All tokens issued until now that have this `sub`, or speak for this service; and all of those without `iat`. For a
-    /// named issuer, write `ISSUER#SUB`.
+    /// All tokens issued until now that have this `sub`, or speak for this service; and all of those without
+    /// `iat`. For a named issuer, write `ISSUER#SUB`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 255))]
     pub subject: Option<String>,

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 /// A delay that doubles after each retry, up to a maximum. Callers add their own jitter.
 ///
-/// The arithmetic is exact, and must stay so: the replicated state machine computes with it how long a breaker stays open.
+/// The arithmetic is exact, and must stay so: the replicated state machine computes with it how long a
+/// breaker stays open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
     initial: Duration,
@@ -19,7 +20,8 @@ impl Backoff {
         Self { initial, max, retries: 0 }
     }
 
-    /// The delay before retry `n` (0 for the first): `min(max, initial * 2^n)`. The factor saturates at [`u32::MAX`].
+    /// The delay before retry `n` (0 for the first): `min(max, initial * 2^n)`. The factor saturates at
+    /// [`u32::MAX`].
     #[must_use]
     pub fn delay(&self, n: u32) -> Duration {
         self.initial.saturating_mul(2_u32.saturating_pow(n)).min(self.max)

@@ -30,8 +30,8 @@ pub struct ResetInput {
     pub reason: Option<String>,
 }
 
-/// The settings of one service's breaker. Those left out get their current defaults. `{}` (or only a reason) removes the
-/// service's own settings.
+/// The settings of one service's breaker. Those left out get their current defaults. `{}` (or only a reason)
+/// removes the service's own settings.
 #[derive(Clone, Debug, Default, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"failure_threshold": 3, "slow_ms": 2000})))]
@@ -55,8 +55,8 @@ pub struct BreakerInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 3_600))]
     pub reset_timeout_s: Option<u32>,
-    /// Consecutive failures that make a node call the target unhealthy; default 5. A 500 or a timeout counts once for
-    /// each message.
+    /// Consecutive failures that make a node call the target unhealthy; default 5. A 500 or a timeout counts
+    /// once for each message.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 1_000))]
     pub failure_threshold: Option<u32>,
@@ -68,8 +68,8 @@ pub struct BreakerInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
     pub min_calls: Option<u32>,
-    /// Share of failed calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.5.
-    /// A 500, a timeout or a 429 does not count as failed here.
+    /// Share of failed calls in the window that makes a node call the target unhealthy, in steps of 0.001;
+    /// default 0.5. A 500, a timeout or a 429 does not count as failed here.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 0.001, maximum = 1))]
     pub failure_rate: Option<f64>,
@@ -77,7 +77,8 @@ pub struct BreakerInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 300_000))]
     pub slow_ms: Option<u32>,
-    /// Share of slow calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.8.
+    /// Share of slow calls in the window that makes a node call the target unhealthy, in steps of 0.001;
+    /// default 0.8.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 0.001, maximum = 1))]
     pub slow_rate: Option<f64>,

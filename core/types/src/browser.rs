@@ -12,7 +12,8 @@ pub fn bearer_token(header: &str) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-/// Who has caused a request. Browsers also send a page's cookies for the pages at other ports of the same host.
+/// Who has caused a request. Browsers also send a page's cookies for the pages at other ports of the same
+/// host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Initiator {
     /// A page of this hub.
@@ -26,7 +27,8 @@ pub enum Initiator {
 }
 
 impl Initiator {
-    /// Reads the headers `Sec-Fetch-Site`, `Origin` and `Host`. Over plain HTTP, browsers leave the first out.
+    /// Reads the headers `Sec-Fetch-Site`, `Origin` and `Host`. Over plain HTTP, browsers leave the first
+    /// out.
     #[must_use]
     pub fn new(site: Option<&str>, origin: Option<&str>, host: Option<&str>) -> Self {
         let is_own = |origin: &str| origin.split_once("://").is_some_and(|(_, from)| Some(from) == host);

@@ -1,5 +1,5 @@
-//! The `message-hub` commands that the API and the console offer. A test of the command line parses each with its own
-//! definitions.
+//! The `message-hub` commands that the API and the console offer. A test of the command line parses each with
+//! its own definitions.
 
 use std::fmt::Display;
 
@@ -134,8 +134,8 @@ pub fn messages_send(message: &MessageView<'_>, content: &str) -> String {
     render(SEND_PATTERN, &values)
 }
 
-/// Fills a pattern with values, in their order. `{}` is an argument, `--name={}` an option, and `--name?` a flag. An option or a
-/// flag is left out if its value is empty or missing.
+/// Fills a pattern with values, in their order. `{}` is an argument, `--name={}` an option, and `--name?` a
+/// flag. An option or a flag is left out if its value is empty or missing.
 #[must_use]
 pub fn render(pattern: &str, values: &[String]) -> String {
     let mut values = values.iter();
@@ -144,7 +144,8 @@ pub fn render(pattern: &str, values: &[String]) -> String {
         if word == "{}" {
             Some(quote(next().unwrap_or_default()))
         } else if let Some(option) = word.strip_suffix("={}") {
-            // After a space, a leading dash would begin another option. The console puts any text in place of ‹name›.
+            // After a space, a leading dash would begin another option. The console puts any text in place of
+            // ‹name›.
             next().map(|value| {
                 format!("{option}{}{}", if value.starts_with(['-', '‹']) { '=' } else { ' ' }, quote(value))
             })

@@ -113,7 +113,8 @@ pub struct AckInput {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = AckInput))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"attempt": 1, "reply": {"pages": 12}})))]
 pub struct AttemptAck<'a> {
-    /// The `attempt` of the message as you received it. If a later attempt holds the message, its ordering key waits for that one.
+    /// The `attempt` of the message as you received it. If a later attempt holds the message, its ordering
+    /// key waits for that one.
     // Nodes before 0.4 refuse it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1))]
@@ -122,7 +123,8 @@ pub struct AttemptAck<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Value>))]
     pub reply: Option<&'a RawValue>,
-    /// The work has a result that cannot be sent. The sender gets a reply without `body`, and `reply` may say why.
+    /// The work has a result that cannot be sent. The sender gets a reply without `body`, and `reply` may say
+    /// why.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub reply_dropped: bool,

@@ -1,6 +1,8 @@
-//! The fields of the shared bodies that have a fixed set of values. Each set is a schema of the OpenAPI document.
+//! The fields of the shared bodies that have a fixed set of values. Each set is a schema of the OpenAPI
+//! document.
 //!
-//! Requests hold these types. Responses hold text and name the type in `value_type`, because a newer node may add a value.
+//! Requests hold these types. Responses hold text and name the type in `value_type`, because a newer node may
+//! add a value.
 
 use std::str::FromStr;
 
@@ -152,7 +154,8 @@ enums! {
     /// Why deliveries to a service are paused.
     PauseReason { Asked = "asked", Gone = "gone" }
 
-    /// Who has set a setting of a service. The value of a later one in this list overrides that of an earlier.
+    /// Who has set a setting of a service. The value of a later one in this list overrides that of an
+    /// earlier.
     SettingOwner { Registration = "registration", Manifest = "manifest", Operator = "operator" }
 
     /// A group of nodes that replicate the same data.

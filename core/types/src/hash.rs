@@ -1,7 +1,7 @@
 //! A 64-bit hash that is the same on every node, platform and version, because nodes base decisions on it.
 //!
-//! FNV-1a over the bytes, then one avalanche round (the 64-bit finalizer of MurmurHash3), since FNV alone mixes its high bits
-//! badly. Not for secrets, and not safe against an attacker.
+//! FNV-1a over the bytes, then one avalanche round (the 64-bit finalizer of MurmurHash3), since FNV alone
+//! mixes its high bits badly. Not for secrets, and not safe against an attacker.
 
 const OFFSET: u64 = 0xCBF2_9CE4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01B3;

@@ -45,7 +45,8 @@ pub fn parse_id(text: &str, issuer: &'static str) -> Result<Uuid, IdError> {
 const TEST_VERSION: u128 = 0x8 << 76;
 const VERSION_BITS: u128 = 0xf << 76;
 
-/// A message: a UUIDv7 (RFC 9562), so that ids sort by the time of acceptance. A test message has a UUIDv8 instead.
+/// A message: a UUIDv7 (RFC 9562), so that ids sort by the time of acceptance. A test message has a UUIDv8
+/// instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MessageId(pub Uuid);
@@ -73,7 +74,8 @@ impl MessageId {
         Timestamp::from_millis(self.timestamp_ms())
     }
 
-    /// The id as that of a test message. Senders cannot choose ids, so none of their messages can pass for a test.
+    /// The id as that of a test message. Senders cannot choose ids, so none of their messages can pass for a
+    /// test.
     #[must_use]
     pub const fn for_test(self) -> Self {
         Self(Uuid::from_u128((self.0.as_u128() & !VERSION_BITS) | TEST_VERSION))
@@ -205,7 +207,8 @@ name!(
     check_name
 );
 name!(
-    /// A participant's part in a transaction: 1-100 characters `[a-z0-9][a-z0-9._-]*`, unique within the transaction.
+    /// A participant's part in a transaction: 1-100 characters `[a-z0-9][a-z0-9._-]*`, unique within the
+    /// transaction.
     BranchId,
     check_name
 );
@@ -230,8 +233,8 @@ impl From<&ServiceName> for BranchId {
 }
 
 impl InstanceId {
-    /// The id of an instance that was registered without one: it depends only on the URL (in its normal form), so that
-    /// registering again updates the same instance.
+    /// The id of an instance that was registered without one: it depends only on the URL (in its normal
+    /// form), so that registering again updates the same instance.
     #[must_use]
     pub fn from_url(url: &str) -> Self {
         Self(format!("i-{:016x}", StableHash::default().text(url).finish()).into())

@@ -51,8 +51,8 @@ pub struct JobFilter {
     /// Of this tenant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Not for dead letters. To cancel: `pending` or `retrying`, both by default. To resend: `delivered` (the default),
-    /// `cancelled`, `expired` or `discarded`.
+    /// Not for dead letters. To cancel: `pending` or `retrying`, both by default. To resend: `delivered` (the
+    /// default), `cancelled`, `expired` or `discarded`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::MessageStatus>))]
     pub status: Option<String>,
@@ -60,8 +60,8 @@ pub struct JobFilter {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::DeadReason>))]
     pub reason: Option<String>,
-    /// Their `error_message`, the `error_class` of their last attempt, or the `target_reason` of a dead letter contains this text.
-    /// Upper and lower case do not matter.
+    /// Their `error_message`, the `error_class` of their last attempt, or the `target_reason` of a dead
+    /// letter contains this text. Upper and lower case do not matter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error_contains: Option<String>,
     /// Dead letters only: with exactly this `error_message`; `none`: without one.
@@ -94,7 +94,8 @@ pub struct JobFilter {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Vec<String>>, max_items = 1_000))]
     pub ids: Vec<MessageId>,
-    /// Only to erase: with this `metadata.correlation_id`. An erasure takes no `status`, `error_contains`, `http_status` or `ids`.
+    /// Only to erase: with this `metadata.correlation_id`. An erasure takes no `status`, `error_contains`,
+    /// `http_status` or `ids`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub correlation_id: Option<String>,
 }

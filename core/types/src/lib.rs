@@ -1,4 +1,5 @@
-//! The types that the hub shares with its clients: ids, error codes, and the bodies of requests and responses.
+//! The types that the hub shares with its clients: ids, error codes, and the bodies of requests and
+//! responses.
 //!
 //! The Rust client compiles this crate, so it holds no state machine and depends on little.
 

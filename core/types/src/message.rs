@@ -1,7 +1,7 @@
 //! Messages as the API shows them. Nodes write these types, and clients read them.
 //!
-//! Content and metadata stay the JSON text that the sender wrote. Readers ignore the fields, and keep the words, that only a
-//! newer node knows. A new field must be optional, since older nodes do not send it.
+//! Content and metadata stay the JSON text that the sender wrote. Readers ignore the fields, and keep the
+//! words, that only a newer node knows. A new field must be optional, since older nodes do not send it.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -37,12 +37,14 @@ pub struct MessageView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]
     pub metadata: Option<Cow<'a, RawValue>>,
-    /// True if the token may not see what the message says: `content` and the answers to its attempts are null, and `metadata`
-    /// has only the `correlation_id`. A target does not see a message that is held, was dropped, or expired before any attempt.
+    /// True if the token may not see what the message says: `content` and the answers to its attempts are
+    /// null, and `metadata` has only the `correlation_id`. A target does not see a message that is held, was
+    /// dropped, or expired before any attempt.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub contents_hidden: bool,
-    /// When its content, its metadata and the answers to its attempts were erased. `contents_hidden` is then true.
+    /// When its content, its metadata and the answers to its attempts were erased. `contents_hidden` is then
+    /// true.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub erased_at: Option<Timestamp>,
@@ -104,9 +106,9 @@ pub struct MessageView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub retry_at: Option<Timestamp>,
-    /// Why it is not tried before `retry_at`, unless that is its own schedule: `pause` (the target is paused),
-    /// `circuit_breaker`, `retry_after` (all instances of the target asked for a pause) or `hub_fault` (this node cannot call
-    /// them).
+    /// Why it is not tried before `retry_at`, unless that is its own schedule: `pause` (the target is
+    /// paused), `circuit_breaker`, `retry_after` (all instances of the target asked for a pause) or
+    /// `hub_fault` (this node cannot call them).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::HeldBackBy>))]
     pub held_back_by: Option<Cow<'static, str>>,
@@ -130,8 +132,8 @@ pub struct MessageView<'a> {
     /// All attempts, oldest first. Left out of lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempts: Option<Vec<AttemptView>>,
-    /// The target's response, once it has accepted or rejected a message with `keep_reply`. Left out of lists, and if the
-    /// contents are hidden.
+    /// The target's response, once it has accepted or rejected a message with `keep_reply`. Left out of
+    /// lists, and if the contents are hidden.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reply: Option<ReplyView>,
     /// The subscribers' copies, once a publication is fanned out. Left out of lists.
@@ -232,8 +234,8 @@ pub struct AttemptView {
     /// The HTTP status, if the target answered.
     #[cfg_attr(feature = "openapi", schema(required = true))]
     pub http_status: Option<u16>,
-    /// The class of transport error, if it did not; `retry_after` if the next attempt waits because the target asked for it;
-    /// `reply_cut` if the reply was too long, incomplete or not text.
+    /// The class of transport error, if it did not; `retry_after` if the next attempt waits because the
+    /// target asked for it; `reply_cut` if the reply was too long, incomplete or not text.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::ErrorClass>, required = true))]
     pub error_class: Option<Arc<str>>,
     /// First KiB of the answer's body, or all of a reply.
@@ -247,7 +249,8 @@ pub struct AttemptView {
 pub struct ReplyView {
     /// The HTTP status. A consumer's ack counts as 200, and its rejection as 422.
     pub status: u16,
-    /// The body: JSON if it parses, or else a string. Absent if it was longer than 64 KiB, incomplete or not text.
+    /// The body: JSON if it parses, or else a string. Absent if it was longer than 64 KiB, incomplete or not
+    /// text.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Value>))]
     pub body: Option<Box<RawValue>>,
@@ -294,10 +297,10 @@ pub struct MessageOutcomeView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct WaitingFor {
-    /// `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`,
-    /// `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
-    /// `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter).
-    /// For a participant also `transactions_resume`.
+    /// `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet),
+    /// `ordering_key`, `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`,
+    /// `service_resume`, `instance`, `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`,
+    /// `turn` or `replay` (it is a dead letter). For a participant also `transactions_resume`.
     #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::WaitReason))]
     pub reason: Cow<'static, str>,
     /// When the wait ends by itself; absent if something has to happen first.
@@ -341,8 +344,8 @@ pub struct MessagePage<'a> {
     /// Where the next page starts; null at the end.
     #[cfg_attr(feature = "openapi", schema(required = true))]
     pub next_cursor: Option<String>,
-    /// Present if the search ran out of time before the page was full: it has covered the messages back to this time. It goes on
-    /// at `next_cursor`.
+    /// Present if the search ran out of time before the page was full: it has covered the messages back to
+    /// this time. It goes on at `next_cursor`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub searched_to: Option<Timestamp>,

@@ -1,19 +1,19 @@
-//! The request that sends a message. The hub parses into this type, and the OpenAPI document describes it: the doc comments
-//! are that description.
+//! The request that sends a message. The hub parses into this type, and the OpenAPI document describes it:
+//! the doc comments are that description.
 //!
-//! A value may be invalid, so that the hub can report all mistakes of a request at once. That is why required fields are
-//! `Option`s too, and every number is an `i64`. `content` and `metadata` hold JSON text.
+//! A value may be invalid, so that the hub can report all mistakes of a request at once. That is why required
+//! fields are `Option`s too, and every number is an `i64`. `content` and `metadata` hold JSON text.
 //!
-//! Do not reorder the fields. A request that is repeated with its idempotency key must have the same bytes, whichever version
-//! serializes it.
+//! Do not reorder the fields. A request that is repeated with its idempotency key must have the same bytes,
+//! whichever version serializes it.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-/// What the headers say for a single message, for one message of a batch. Each field defaults to the request's header. A repeat
-/// may have another trace and correlation id; invalid ones are ignored.
+/// What the headers say for a single message, for one message of a batch. Each field defaults to the
+/// request's header. A repeat may have another trace and correlation id; invalid ones are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -92,8 +92,8 @@ pub struct MessageInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 255))]
     pub idempotency_key: Option<String>,
-    /// The message is delivered only if this transaction commits. Not allowed in calls under `/transactions`, which already
-    /// name the transaction.
+    /// The message is delivered only if this transaction commits. Not allowed in calls under `/transactions`,
+    /// which already name the transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(format = "uuid"))]
     pub transaction_id: Option<String>,
@@ -111,16 +111,16 @@ pub struct MessageInput {
         schema(min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")
     )]
     pub topic: Option<String>,
-    /// Messages with the same target and key are delivered one at a time, in the order of their acceptance. Not allowed with
-    /// `deliver_at` or `delay_seconds`.
+    /// Messages with the same target and key are delivered one at a time, in the order of their acceptance.
+    /// Not allowed with `deliver_at` or `delay_seconds`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 128))]
     pub ordering_key: Option<String>,
     /// Keep the target's response, up to 64 KiB of text, as the message's `reply`. Not allowed with a topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_reply: Option<bool>,
-    /// On whose behalf it is sent, such as a customer. A tenant with few waiting messages goes before one with many. A repeat with
-    /// the same idempotency key may have another.
+    /// On whose behalf it is sent, such as a customer. A tenant with few waiting messages goes before one
+    /// with many. A repeat with the same idempotency key may have another.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 128))]
     pub tenant: Option<String>,

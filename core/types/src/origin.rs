@@ -55,7 +55,8 @@ pub struct SagaContext {
     pub step: StepName,
     /// Whether to do the step, or to undo it.
     pub phase: SagaPhase,
-    /// The replies to the actions that are done, by step. Null stands for one that is empty or longer than 4 KiB.
+    /// The replies to the actions that are done, by step. Null stands for one that is empty or longer than 4
+    /// KiB.
     #[cfg_attr(feature = "openapi", schema(value_type = Object))]
     pub replies: Box<RawValue>,
 }

@@ -16,8 +16,8 @@ pub const RESENT_FROM: &str = "resent_from";
 /// Why a message is sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResendKind {
-    /// With the same content. The new message keeps a `deliver_at` that the original did not reach. Its metadata names
-    /// the original.
+    /// With the same content. The new message keeps a `deliver_at` that the original did not reach. Its
+    /// metadata names the original.
     Unchanged,
     /// With content that a person corrects first.
     Corrected,
@@ -43,14 +43,15 @@ pub enum ResendError {
 }
 
 impl MessageView<'_> {
-    /// Whether the correction of this dead letter needs `?replaces`, to get its place in an ordering key, its schedule or its topic.
+    /// Whether the correction of this dead letter needs `?replaces`, to get its place in an ordering key, its
+    /// schedule or its topic.
     #[must_use]
     pub const fn needs_replacement(&self) -> bool {
         self.ordering_key.is_some() || self.schedule.is_some() || self.topic.is_some()
     }
 
-    /// The request that sends this message again, as a new one. If the node has hidden the contents, the request has neither
-    /// the original's content nor its metadata.
+    /// The request that sends this message again, as a new one. If the node has hidden the contents, the
+    /// request has neither the original's content nor its metadata.
     ///
     /// # Errors
     /// See [`ResendError`].
@@ -74,7 +75,8 @@ impl MessageView<'_> {
             deliver_at,
             processed_at,
             error_message,
-            // A copy of a publication is sent again to its subscriber alone. Only the hub can set these: see `?resends`.
+            // A copy of a publication is sent again to its subscriber alone. Only the hub can set these: see
+            // `?resends`.
             topic: _,
             publication_id: _,
             schedule: _,

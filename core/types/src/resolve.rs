@@ -20,7 +20,8 @@ pub struct ResolveInput {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"outcome": "done", "note": "refunded by bank transfer"})))]
 pub struct SagaResolveInput {
-    /// `done`: the work of the stuck action or compensation is done. `failed`, only for the pivot: it has not happened.
+    /// `done`: the work of the stuck action or compensation is done. `failed`, only for the pivot: it has not
+    /// happened.
     pub outcome: SagaResolution,
     /// What you have done or found, in at most 200 bytes.
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 200))]

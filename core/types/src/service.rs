@@ -28,8 +28,8 @@ pub struct RegistrationInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 100))]
     pub label: Option<String>,
-    /// Base64 of 24 to 64 bytes, with or without `whsec_` before it. A new service gets this secret instead of a random one. For
-    /// an existing service, it must be one of its valid secrets.
+    /// Base64 of 24 to 64 bytes, with or without `whsec_` before it. A new service gets this secret instead
+    /// of a random one. For an existing service, it must be one of its valid secrets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signing_secret: Option<String>,
     /// Its settings.

@@ -1,5 +1,5 @@
-//! The settings of a service, as a registration, a manifest, a patch or the flags of a command name them. What is
-//! not named is `None`.
+//! The settings of a service, as a registration, a manifest, a patch or the flags of a command name them.
+//! What is not named is `None`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -66,8 +66,8 @@ fn is_unset<T: Default + PartialEq>(section: &T) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DeliveryInput {
-    /// `push` (the default): the hub calls an instance. `pull`: consumers call `receive`, and the service has no instances, health
-    /// check, breaker or rate.
+    /// `push` (the default): the hub calls an instance. `pull`: consumers call `receive`, and the service has
+    /// no instances, health check, breaker or rate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<DeliveryMode>,
     /// Appended to the instance's URL; default `/messages`.
@@ -78,8 +78,9 @@ pub struct DeliveryInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 100, maximum = 300_000))]
     pub timeout_ms: Option<u32>,
-    /// Most concurrent attempts from one node. Below this, the hub finds out what the service can take. The default is the nodes'
-    /// `delivery.default_max_concurrency`: 10,000, or 200 in a cluster that was founded before version 0.5.
+    /// Most concurrent attempts from one node. Below this, the hub finds out what the service can take. The
+    /// default is the nodes' `delivery.default_max_concurrency`: 10,000, or 200 in a cluster that was founded
+    /// before version 0.5.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
     pub max_concurrency: Option<u16>,
@@ -96,15 +97,17 @@ pub struct DeliveryInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 100_000))]
     pub rate_per_second: Option<u32>,
-    /// How the `Idempotency-Key` header is written: `bare` (the default), or `quoted`, as the IETF's draft asks for.
+    /// How the `Idempotency-Key` header is written: `bare` (the default), or `quoted`, as the IETF's draft
+    /// asks for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: Option<KeyForm>,
-    /// `envelope` (the default): the body is the whole message. `content`: it is only the content, and the other fields are `ce-*`
-    /// headers, as CloudEvents has them.
+    /// `envelope` (the default): the body is the whole message. `content`: it is only the content, and the
+    /// other fields are `ce-*` headers, as CloudEvents has them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<BodyFormat>,
-    /// `skip_dead_letters` (the default of a new service): an ordering key goes on past a dead letter. `strict`: it waits until that
-    /// is replayed, replaced or discarded. Applies to messages that are accepted from now on.
+    /// `skip_dead_letters` (the default of a new service): an ordering key goes on past a dead letter.
+    /// `strict`: it waits until that is replayed, replaced or discarded. Applies to messages that are
+    /// accepted from now on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ordering: Option<KeyOrdering>,
 }
@@ -139,8 +142,8 @@ pub struct RetryInput {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct HealthCheckInput {
-    /// `http`, `tcp` (a connection is enough), `ttl` (the instance sends heartbeats) or `none`; default `http` when anything
-    /// else is given here.
+    /// `http`, `tcp` (a connection is enough), `ttl` (the instance sends heartbeats) or `none`; default
+    /// `http` when anything else is given here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<HealthCheckKind>,
     /// Path for `http`; default `/health`.
@@ -178,7 +181,8 @@ pub struct HealthCheckInput {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"path": "/transactions"})))]
 pub struct TransactionsInput {
-    /// Appended to the instance's URL; `/prepare`, `/commit`, `/abort` and `/status` follow it. Default `/transactions`.
+    /// Appended to the instance's URL; `/prepare`, `/commit`, `/abort` and `/status` follow it. Default
+    /// `/transactions`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 1024, pattern = "^/"))]
     pub path: Option<String>,

@@ -53,12 +53,12 @@ pub struct ServiceView {
     /// Names the manifest that manages it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
-    /// Who has set each setting, such as `retry.max_retries`: `registration`, `manifest` or `operator`. Any other
-    /// has its default, or was set before version 0.6. Absent until the upgrade to 0.6 is finished.
+    /// Who has set each setting, such as `retry.max_retries`: `registration`, `manifest` or `operator`. Any
+    /// other has its default, or was set before version 0.6. Absent until the upgrade to 0.6 is finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owners: Option<BTreeMap<String, String>>,
-    /// By owner: the values that another owner overrides, in the form of a registration's settings. They apply again
-    /// when the other unsets its own.
+    /// By owner: the values that another owner overrides, in the form of a registration's settings. They
+    /// apply again when the other unsets its own.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[cfg_attr(feature = "openapi", schema(value_type = Object, required = false))]
     pub overridden: BTreeMap<String, ServiceSettings>,
@@ -99,7 +99,8 @@ pub struct InstanceView {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ServicePause {
-    /// `asked`: somebody paused them. `gone`: an instance answered 410; they go on when the service registers again.
+    /// `asked`: somebody paused them. `gone`: an instance answered 410; they go on when the service registers
+    /// again.
     #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::PauseReason))]
     pub reason: String,
     /// Who paused them, or the instance that answered 410.
@@ -125,8 +126,8 @@ pub struct DeliveryView {
     pub timeout_ms: u32,
     /// Most concurrent attempts from one node.
     pub max_concurrency: u16,
-    /// Additional headers for every delivery. Others than the service itself and operators see `(hidden)` instead of the
-    /// values.
+    /// Additional headers for every delivery. Others than the service itself and operators see `(hidden)`
+    /// instead of the values.
     pub headers: BTreeMap<String, String>,
     /// Seconds after which an undelivered message becomes a dead letter; the hub's setting if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -203,7 +204,8 @@ pub struct RegisteredView {
     pub service: ServiceView,
     /// Its revision, for `If-Match`.
     pub revision: u64,
-    /// Signs its deliveries (Standard Webhooks). Shown only in this answer, and only if the hub made it for a new service.
+    /// Signs its deliveries (Standard Webhooks). Shown only in this answer, and only if the hub made it for a
+    /// new service.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(example = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"))]
     pub secret: Option<String>,

@@ -1,5 +1,5 @@
-//! Points in time as the hub keeps them: whole milliseconds since the Unix epoch. Also the calendar offset, by which a node turns
-//! its cluster's time into dates.
+//! Points in time as the hub keeps them: whole milliseconds since the Unix epoch. Also the calendar offset,
+//! by which a node turns its cluster's time into dates.
 
 use std::cell::Cell;
 use std::fmt;
@@ -10,8 +10,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Milliseconds since 1970-01-01T00:00:00Z. RFC 3339 in text formats, an integer in binary ones.
 ///
-/// Inside [`with_calendar_offset`], and only there, the text is shifted by that offset: in `Display`, `FromStr` and text formats.
-/// Binary formats, comparisons and [`Self::as_millis`] never are. Clients set no offset.
+/// Inside [`with_calendar_offset`], and only there, the text is shifted by that offset: in `Display`,
+/// `FromStr` and text formats. Binary formats, comparisons and [`Self::as_millis`] never are. Clients set no
+/// offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(i64);
 
@@ -20,8 +21,8 @@ impl Timestamp {
     pub const MAX: Self = Self(253_402_207_200_000);
     /// The Unix epoch.
     pub const EPOCH: Self = Self(0);
-    /// 2025-01-01. The program is younger than that, so no correct clock shows an earlier date. A machine without a battery
-    /// starts in 1970.
+    /// 2025-01-01. The program is younger than that, so no correct clock shows an earlier date. A machine
+    /// without a battery starts in 1970.
     pub const EARLIEST_NOW: Self = Self(1_735_689_600_000);
 
     /// From milliseconds since the epoch, clamped to the years that RFC 3339 can write.
@@ -66,8 +67,8 @@ impl Timestamp {
 }
 
 thread_local! {
-    /// How far times are ahead of the dates in text that this thread writes or reads. It is no argument, because serde and
-    /// `Display` pass none, and a time can be in any body or error message.
+    /// How far times are ahead of the dates in text that this thread writes or reads. It is no argument,
+    /// because serde and `Display` pass none, and a time can be in any body or error message.
     static CALENDAR_OFFSET_MS: Cell<i64> = const { Cell::new(0) };
 }
 
@@ -80,10 +81,11 @@ impl Drop for OffsetGuard {
     }
 }
 
-/// While `work` runs, a time is `ahead_ms` later than the date that stands for it in text. Only nodes need this: a cluster's time
-/// can be ahead of the calendar.
+/// While `work` runs, a time is `ahead_ms` later than the date that stands for it in text. Only nodes need
+/// this: a cluster's time can be ahead of the calendar.
 ///
-/// The offset belongs to the thread. For a future, call this around each poll; a task that `work` spawns does not inherit it.
+/// The offset belongs to the thread. For a future, call this around each poll; a task that `work` spawns does
+/// not inherit it.
 pub fn with_calendar_offset<T>(ahead_ms: i64, work: impl FnOnce() -> T) -> T {
     let _before = OffsetGuard(CALENDAR_OFFSET_MS.replace(ahead_ms));
     work()

@@ -25,7 +25,8 @@ pub struct SubscriptionInput {
     /// Patterns of message types, in which `*` stands for any characters; all types if empty.
     #[cfg_attr(feature = "openapi", schema(required = false, max_items = 100))]
     pub message_types: Vec<String>,
-    /// Each named entry of the metadata must have one of the listed values. At most 10 names, with 100 values each.
+    /// Each named entry of the metadata must have one of the listed values. At most 10 names, with 100 values
+    /// each.
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub metadata: BTreeMap<String, Vec<String>>,
     /// Names the manifest that manages it. If left out, an existing subscription keeps its label.
@@ -43,8 +44,8 @@ pub struct SubscribeInput {
     #[serde(flatten)]
     #[cfg_attr(feature = "openapi", schema(inline))]
     pub subscription: SubscriptionInput,
-    /// Starts a backfill: the subscriber also gets the stored publications that were accepted at this time or later, unless it has
-    /// had them. Needs the scope `topics:manage`.
+    /// Starts a backfill: the subscriber also gets the stored publications that were accepted at this time or
+    /// later, unless it has had them. Needs the scope `topics:manage`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub since: Option<Timestamp>,
@@ -75,7 +76,8 @@ pub struct BackfillView {
     pub done: u64,
     /// How many had expired, or were erased.
     pub skipped: u64,
-    /// How many were gone before their turn: retention has overtaken the job, or a changed filter or rule excludes them.
+    /// How many were gone before their turn: retention has overtaken the job, or a changed filter or rule
+    /// excludes them.
     pub failed: u64,
     /// Whether the copies of new publications with an ordering key still wait for it.
     pub holds_new_copies: bool,
@@ -91,8 +93,8 @@ pub struct BackfillPreview {
     pub more: bool,
     /// How many others it would skip, because they have expired or are erased.
     pub skipped: u64,
-    /// True for a new subscription: in each ordering key, these arrive before new publications. An existing one gets them at the
-    /// end of each key.
+    /// True for a new subscription: in each ordering key, these arrive before new publications. An existing
+    /// one gets them at the end of each key.
     pub in_order: bool,
     /// True if it would start nothing, because the last backfill reaches as far back.
     pub is_repeat: bool,
@@ -121,7 +123,8 @@ pub struct SubscriptionView {
     /// The result of a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preview: Option<BackfillPreview>,
-    /// Set if the request's `since` reaches further back than the history. Any publications before this time are deleted.
+    /// Set if the request's `since` reaches further back than the history. Any publications before this time
+    /// are deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub history_since: Option<Timestamp>,

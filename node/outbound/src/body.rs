@@ -1,4 +1,5 @@
-//! Request bodies that record whether the request may have left this machine, and response bodies read up to a limit.
+//! Request bodies that record whether the request may have left this machine, and response bodies read up to
+//! a limit.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -56,8 +57,8 @@ impl Body for RequestBody {
 
 /// How much of the body of a target's response is kept.
 pub const MAX_KEPT_BODY: usize = Attempt::MAX_RESPONSE_BYTES;
-/// Bodies of up to this length are read to the end, so that the connection can be reused. Responses that count only as a whole,
-/// such as those of participants, may be this long.
+/// Bodies of up to this length are read to the end, so that the connection can be reused. Responses that
+/// count only as a whole, such as those of participants, may be this long.
 pub const MAX_DRAINED_BODY: usize = 64 * 1024;
 
 /// How reading a response body ended.
@@ -94,16 +95,16 @@ const SENT: u8 = 1;
 /// The caller was told that the request has not left.
 const CANCELLED: u8 = 2;
 
-/// Whether a request may have left this machine. The result is final: if the request has not left when a caller checks, it
-/// never will.
+/// Whether a request may have left this machine. The result is final: if the request has not left when a
+/// caller checks, it never will.
 #[derive(Clone, Debug, Default)]
 pub struct SendState(Arc<State>);
 
 #[derive(Debug, Default)]
 struct State {
     stage: AtomicU8,
-    /// With HTTP/2, the head can leave before the connection asks for the body. Where HTTP/2 is possible, the request
-    /// therefore counts as gone as soon as a connection has taken it.
+    /// With HTTP/2, the head can leave before the connection asks for the body. Where HTTP/2 is possible, the
+    /// request therefore counts as gone as soon as a connection has taken it.
     captured: Mutex<Option<CaptureConnection>>,
 }
 
@@ -117,8 +118,8 @@ impl SendState {
         *self.0.captured.lock() = Some(connection);
     }
 
-    /// Notes that the target has not processed the request, which therefore counts as not sent. A request that was held back
-    /// stays held back.
+    /// Notes that the target has not processed the request, which therefore counts as not sent. A request
+    /// that was held back stays held back.
     pub(super) fn reset(&self) {
         *self.0.captured.lock() = None;
         let _was_not_started =

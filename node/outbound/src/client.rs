@@ -26,8 +26,8 @@ use super::{Guard, Proxies, Resolver, SendState};
 const HUB_DEFER: &str = "hub-defer";
 /// How long a body may take if the status alone decides.
 const OPTIONAL_BODY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The backoff before each repeat of a request that the target has not processed, in milliseconds. A target that refuses all of
-/// them counts as unreachable.
+/// The backoff before each repeat of a request that the target has not processed, in milliseconds. A target
+/// that refuses all of them counts as unreachable.
 const UNPROCESSED_BACKOFF_MS: [u64; 4] = [0, 10, 50, 250];
 
 /// Settings of outgoing HTTP.
@@ -112,10 +112,11 @@ pub struct Call {
     pub body: Bytes,
     /// Time limit for the head of the response, and for its body where that counts.
     pub timeout: Duration,
-    /// How many bytes of the response body are kept; at most [`MAX_DRAINED_BODY`](super::MAX_DRAINED_BODY) are ever read.
+    /// How many bytes of the response body are kept; at most [`MAX_DRAINED_BODY`](super::MAX_DRAINED_BODY)
+    /// are ever read.
     pub body_limit: usize,
-    /// Whether the caller takes a 4xx as proof that nothing was done. If an earlier request of the call may have arrived, such a
-    /// response counts as a broken connection.
+    /// Whether the caller takes a 4xx as proof that nothing was done. If an earlier request of the call may
+    /// have arrived, such a response counts as a broken connection.
     pub needs_certain_refusal: bool,
     /// Tells whether the request may have left. Keep a clone to check after the call was dropped.
     pub send_state: SendState,
@@ -176,22 +177,23 @@ enum ResponseHead {
 }
 
 impl Outbound {
-    /// From now on, uses only new connections, each made within `connect_timeout_ms` and approved by the guard. Old
-    /// connections end with their calls. Call this when the guard permits less than before.
+    /// From now on, uses only new connections, each made within `connect_timeout_ms` and approved by the
+    /// guard. Old connections end with their calls. Call this when the guard permits less than before.
     pub fn reconnect(&self, connect_timeout_ms: u32) {
         self.connections.set(self.factory.connections(connect_timeout_ms));
     }
 
-    /// Makes one call. The status decides as soon as the head of the response has arrived. The body is only a detail: what
-    /// arrives of it within a second.
+    /// Makes one call. The status decides as soon as the head of the response has arrived. The body is only a
+    /// detail: what arrives of it within a second.
     ///
-    /// A target may close a reused connection just as the request leaves. The request is then sent once more, on a new
-    /// connection: every call of the hub can be repeated, because of its method or its `Idempotency-Key`. A request that an
-    /// HTTP/2 target has certainly not processed (`GOAWAY`, `REFUSED_STREAM`) is repeated several times, and counts as not sent.
+    /// A target may close a reused connection just as the request leaves. The request is then sent once more,
+    /// on a new connection: every call of the hub can be repeated, because of its method or its
+    /// `Idempotency-Key`. A request that an HTTP/2 target has certainly not processed (`GOAWAY`,
+    /// `REFUSED_STREAM`) is repeated several times, and counts as not sent.
     ///
-    /// A response that breaks a rule of HTTP/2 cannot be read, but shows that the request arrived. If the method only reads, the
-    /// request is repeated over HTTP/1.1. Otherwise the call fails, like any other whose response was lost. The target's next
-    /// requests use only HTTP/1.1.
+    /// A response that breaks a rule of HTTP/2 cannot be read, but shows that the request arrived. If the
+    /// method only reads, the request is repeated over HTTP/1.1. Otherwise the call fails, like any other
+    /// whose response was lost. The target's next requests use only HTTP/1.1.
     ///
     /// # Errors
     /// The class of the failure.
@@ -199,8 +201,8 @@ impl Outbound {
         Ok(self.exchange(call, BodyWait::Brief).await?.response)
     }
 
-    /// Makes one call like [`Self::call`], for a response whose body counts: the body may use the whole time limit, and the
-    /// result says whether it is complete.
+    /// Makes one call like [`Self::call`], for a response whose body counts: the body may use the whole time
+    /// limit, and the result says whether it is complete.
     ///
     /// # Errors
     /// The class of a failure before there was a status.

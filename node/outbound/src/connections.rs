@@ -17,7 +17,8 @@ use super::{Guard, Options, Resolver};
 pub(super) struct Lifetimes {
     /// A connection gets requests for at most this long. After that, the target's name is looked up again.
     pub(super) max_age: Duration,
-    /// An HTTP/2 connection on which nothing arrives for this long is pinged, and has the same time to answer.
+    /// An HTTP/2 connection on which nothing arrives for this long is pinged, and has the same time to
+    /// answer.
     pub(super) keep_alive: Duration,
 }
 

@@ -1,5 +1,6 @@
-//! Makes connections: resolves the name, checks every address, and connects to one that was checked. The name is never
-//! resolved a second time, so it cannot point elsewhere between check and use. A proxy, too, gets the checked address.
+//! Makes connections: resolves the name, checks every address, and connects to one that was checked. The name
+//! is never resolved a second time, so it cannot point elsewhere between check and use. A proxy, too, gets
+//! the checked address.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -109,8 +110,8 @@ impl GuardedConnector {
         (addresses, share)
     }
 
-    /// Why no connection was made within `limit`. Another attempt may have just begun to look up the same name, so a look-up is
-    /// to blame only if it took at least half of the time.
+    /// Why no connection was made within `limit`. Another attempt may have just begun to look up the same
+    /// name, so a look-up is to blame only if it took at least half of the time.
     pub(super) fn timeout_failure(&self, target: &Uri, limit: Duration) -> ConnectFailure {
         let awaits_name = target.host().is_some_and(|host| self.dns.is_pending(host, limit / 2));
         if awaits_name { ResolveError::timed_out().into() } else { ConnectFailure::Timeout }
@@ -219,8 +220,8 @@ const STATUS_LINE_LEN: usize = 12;
 /// Something arrived that is not a status line yet.
 const NO_STATUS: u16 = 1;
 
-/// The facts about a connection that the HTTP library drops with it: whether it has answered before, and how the current response
-/// begins.
+/// The facts about a connection that the HTTP library drops with it: whether it has answered before, and how
+/// the current response begins.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionInfo {
     pub(super) socket: SocketId,
@@ -279,8 +280,8 @@ impl<S> TrackedStream<S> {
         self.info.last_status.store(status(&self.start).unwrap_or(NO_STATUS), Ordering::Release);
     }
 
-    /// Ignores a failed write, because a target may answer and hang up before it has read everything. Reading then shows the
-    /// answer, or at least the end of the stream.
+    /// Ignores a failed write, because a target may answer and hang up before it has read everything. Reading
+    /// then shows the answer, or at least the end of the stream.
     fn written(&mut self, result: io::Result<usize>, whole: usize) -> usize {
         if !std::mem::replace(&mut self.is_writing, true) {
             self.socket.begin_request();

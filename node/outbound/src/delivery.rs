@@ -87,9 +87,11 @@ impl Delivery<'_> {
         Uri::from_maybe_shared(Bytes::from(text)).ok()
     }
 
-    /// `content` and `metadata` are JSON text that was checked when the message was accepted; they are sent unchanged.
+    /// `content` and `metadata` are JSON text that was checked when the message was accepted; they are sent
+    /// unchanged.
     fn envelope(&self, id: &str, created_at: &str) -> String {
-        // No `..` here: decide for each new field whether the target gets it, here and in `add_envelope_headers`.
+        // No `..` here: decide for each new field whether the target gets it, here and in
+        // `add_envelope_headers`.
         let Message {
             sender,
             target,
@@ -97,7 +99,8 @@ impl Delivery<'_> {
             content,
             metadata,
             ordering_key,
-            // The target gets the tenant, the publication, the saga and the schedule, but not what only steers the hub.
+            // The target gets the tenant, the publication, the saga and the schedule, but not what only
+            // steers the hub.
             extras: _,
             // The caller has formatted these.
             id: _,
@@ -217,8 +220,8 @@ impl Delivery<'_> {
     }
 }
 
-/// What `Hub-Signature` covers: a line `name:value` for each `ce-*` header, sorted by name. This is never JSON, so the signature
-/// of a body cannot pass for that of the headers.
+/// What `Hub-Signature` covers: a line `name:value` for each `ce-*` header, sorted by name. This is never
+/// JSON, so the signature of a body cannot pass for that of the headers.
 fn signed_headers(headers: &HeaderMap) -> Vec<u8> {
     let mut signed: Vec<_> = headers.iter().filter(|(name, _)| name.as_str().starts_with("ce-")).collect();
     signed.sort_unstable_by_key(|(name, _)| name.as_str());

@@ -55,8 +55,9 @@ const MAX_SHARED_LOOKUP_AGE: Duration = Duration::from_secs(30);
 
 /// Resolves names, and tells "no such name" (the target's fault) from "no answer" (ours).
 ///
-/// A look-up goes on after its callers have given up, because the system's resolver cannot be stopped. While a name server does
-/// not answer, the next callers therefore join that look-up instead of starting more and more of them.
+/// A look-up goes on after its callers have given up, because the system's resolver cannot be stopped. While
+/// a name server does not answer, the next callers therefore join that look-up instead of starting more and
+/// more of them.
 #[derive(Clone)]
 pub(super) struct SharedResolver {
     resolver: Arc<dyn Resolver>,
@@ -101,8 +102,8 @@ impl SharedResolver {
     }
 }
 
-/// How many look-ups the system may make at a time. Each blocks a thread until a name server has answered, or for up to half a
-/// minute. Work on files needs the same threads, of which there are 512.
+/// How many look-ups the system may make at a time. Each blocks a thread until a name server has answered, or
+/// for up to half a minute. Work on files needs the same threads, of which there are 512.
 const MAX_CONCURRENT_LOOKUPS: u32 = 128;
 static LOOKUPS: Semaphore = Semaphore::const_new(MAX_CONCURRENT_LOOKUPS as usize);
 
@@ -110,8 +111,8 @@ static LOOKUPS: Semaphore = Semaphore::const_new(MAX_CONCURRENT_LOOKUPS as usize
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemResolver;
 
-/// What C libraries report when the name server answered that there is no such name or no address for it. The code itself
-/// (`EAI_NONAME`, `EAI_NODATA`) is not kept by the standard library.
+/// What C libraries report when the name server answered that there is no such name or no address for it. The
+/// code itself (`EAI_NONAME`, `EAI_NODATA`) is not kept by the standard library.
 const NOT_FOUND_MESSAGES: [&str; 5] = [
     "Name or service not known",
     "No address associated with",
@@ -128,8 +129,8 @@ impl Resolver for SystemResolver {
 }
 
 async fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
-    // A task of its own: callers may give up while it waits for its turn. It must then still take the turn and pass it on, or
-    // all look-ups behind it would wait as well.
+    // A task of its own: callers may give up while it waits for its turn. It must then still take the turn
+    // and pass it on, or all look-ups behind it would wait as well.
     let mut task = JoinSet::new();
     task.spawn(async move {
         let permit = LOOKUPS.acquire().await.map_err(io::Error::other)?;

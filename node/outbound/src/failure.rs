@@ -50,8 +50,9 @@ pub(super) enum ConnectFailure {
 }
 
 impl ConnectFailure {
-    /// The failure to report after one address of a name has failed with `self` and another with `next`. A machine without IPv6
-    /// cannot use some addresses, whatever the target does: that does not excuse a target that failed at the others.
+    /// The failure to report after one address of a name has failed with `self` and another with `next`. A
+    /// machine without IPv6 cannot use some addresses, whatever the target does: that does not excuse a
+    /// target that failed at the others.
     pub(super) fn combine(self, next: Self) -> Self {
         let keep_first = next.class() == TransportError::Local && !matches!(self, Self::Forbidden);
         if keep_first { self } else { next }
@@ -109,12 +110,13 @@ fn certificate_fault(error: &(dyn Error + 'static)) -> Option<CertificateFault> 
 /// What follows from an error of the HTTP client.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Disposition {
-    /// The target has certainly not processed the request: it says so, or an HTTP/2 connection ended before it took the request.
+    /// The target has certainly not processed the request: it says so, or an HTTP/2 connection ended before
+    /// it took the request.
     Unprocessed,
     /// The connection ended for reasons of its own: the request may be sent again on a new one.
     Retry,
-    /// The response breaks a rule of HTTP/2, such as a header name in upper case, and nothing of it can be read. HTTP/1.1 is more
-    /// tolerant.
+    /// The response breaks a rule of HTTP/2, such as a header name in upper case, and nothing of it can be
+    /// read. HTTP/1.1 is more tolerant.
     InvalidHttp2,
     /// The target answered with this status. The rest of the head is malformed.
     StatusOnly(u16),
@@ -154,7 +156,8 @@ pub(super) fn classify(error: &legacy::Error, send_state: &SendState, may_be_htt
 
 /// Whether the error proves that the target has not processed the request.
 fn is_unprocessed(error: &legacy::Error) -> bool {
-    // No connection took it. Requests share a new HTTP/2 connection, which can end while some of them still wait for it.
+    // No connection took it. Requests share a new HTTP/2 connection, which can end while some of them still
+    // wait for it.
     let Some(connected) = error.connect_info() else { return true };
     if !connected.is_negotiated_h2() {
         return false;
@@ -175,8 +178,8 @@ fn classify_http2(error: &legacy::Error, info: &ConnectionInfo) -> Disposition {
         Some(error) if error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR) => true,
         Some(error) if error.is_library() => return Disposition::InvalidHttp2,
         Some(error) if error.is_reset() => false,
-        // When a connection ends, the library drops the request that waits for a free stream, and reports that as a user error.
-        // The head of that request may have left.
+        // When a connection ends, the library drops the request that waits for a free stream, and reports
+        // that as a user error. The head of that request may have left.
         None if find_cause::<hyper::Error>(error).is_some_and(hyper::Error::is_user) => true,
         _ => info.is_reused(),
     };

@@ -1,5 +1,6 @@
-//! Makes HTTP calls to services, and only to addresses that a guard permits. Deliveries, health checks and calls to participants
-//! go through this crate, and nothing else in the hub calls an address that its users provide.
+//! Makes HTTP calls to services, and only to addresses that a guard permits. Deliveries, health checks and
+//! calls to participants go through this crate, and nothing else in the hub calls an address that its users
+//! provide.
 
 mod body;
 mod client;

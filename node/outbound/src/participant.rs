@@ -1,4 +1,5 @@
-//! Turns a call to a transaction's participant into an HTTP request, and the response into a result that the domain understands.
+//! Turns a call to a transaction's participant into an HTTP request, and the response into a result that the
+//! domain understands.
 
 use std::time::Duration;
 
@@ -75,8 +76,8 @@ impl Callback<'_> {
         Uri::from_maybe_shared(Bytes::from(text)).ok()
     }
 
-    /// The metadata of the transaction and of the participant are JSON text that was checked on arrival. Ids contain nothing that
-    /// JSON escapes.
+    /// The metadata of the transaction and of the participant are JSON text that was checked on arrival. Ids
+    /// contain nothing that JSON escapes.
     fn body(&self) -> String {
         let metadata = self.transaction.metadata.as_deref().unwrap_or("{}");
         let own = self.participant.metadata.as_deref();
@@ -132,15 +133,15 @@ impl Callback<'_> {
     }
 }
 
-/// The trace context of a call that is not recorded, marked as not sampled. A transaction has a trace of its own, and `span`,
-/// which is not zero, names the call in it.
+/// The trace context of a call that is not recorded, marked as not sampled. A transaction has a trace of its
+/// own, and `span`, which is not zero, names the call in it.
 #[must_use]
 pub fn unsampled_context(id: TransactionId, span: u64) -> String {
     format!("00-{}-{span:016x}-00", id.0.simple())
 }
 
-/// Asks the sender of a held message for its decision: `GET {url}{path}?message_id=…`. If it answers with the `state`
-/// `committed`, the message is delivered; with `aborted`, it never is.
+/// Asks the sender of a held message for its decision: `GET {url}{path}?message_id=…`. If it answers with the
+/// `state` `committed`, the message is delivered; with `aborted`, it never is.
 #[must_use]
 pub fn check_back_request(
     held: &HeldMessage,

@@ -1,5 +1,5 @@
-//! The meaning of a participant's response, from its status, type and body. Participants are written in every language, so a
-//! clear response is understood in any form, and an unclear one is never taken for a yes.
+//! The meaning of a participant's response, from its status, type and body. Participants are written in every
+//! language, so a clear response is understood in any form, and an unclear one is never taken for a yes.
 
 use std::fmt;
 
@@ -10,7 +10,8 @@ use serde_json::value::RawValue;
 
 use super::{BodyEnd, MAX_DRAINED_BODY};
 
-/// Interprets a response. An empty body, plain text and JSON without a state have no meaning: only the status counts then.
+/// Interprets a response. An empty body, plain text and JSON without a state have no meaning: only the status
+/// counts then.
 pub(super) fn interpret(
     status: u16,
     content_type: Option<&str>,
@@ -29,7 +30,8 @@ pub(super) fn interpret(
         // It is still working, whatever else it says.
         202 => false,
         200..=299 => true,
-        // Without the reason, it is unclear whether the participant refuses the transaction, or only a call from a former leader.
+        // Without the reason, it is unclear whether the participant refuses the transaction, or only a call
+        // from a former leader.
         409 => body_end != BodyEnd::Complete,
         _ => false,
     };
@@ -65,7 +67,8 @@ impl ParsedBody {
         Self { unrecognized: Some(what.into()), ..Self::default() }
     }
 
-    /// Notes a field of a JSON object. Names, too, are compared without regard to case: some languages capitalise them.
+    /// Notes a field of a JSON object. Names, too, are compared without regard to case: some languages
+    /// capitalise them.
     fn add_field(&mut self, name: &str, value: &RawValue) {
         let is = |expected: &str| name.eq_ignore_ascii_case(expected);
         let Some(text) = text_of(value) else { return };

@@ -14,13 +14,14 @@ use parking_lot::Mutex;
 use super::body::RequestBody;
 use super::connector::TimeoutConnector;
 
-/// Targets are renewed in this many shards, one after the other, so that not all connections are remade at once.
+/// Targets are renewed in this many shards, one after the other, so that not all connections are remade at
+/// once.
 const SHARDS: u32 = 16;
 
 type HttpClient = Client<TimeoutConnector, RequestBody>;
 
-/// Connections that are kept for later requests, but not forever, so that traffic follows a target whose name moves. Cheap to
-/// clone; clones share them.
+/// Connections that are kept for later requests, but not forever, so that traffic follows a target whose name
+/// moves. Cheap to clone; clones share them.
 #[derive(Clone, Debug)]
 pub(super) struct Pool(Arc<Shared>);
 
@@ -65,7 +66,8 @@ struct Shard {
 /// A target that gave a response in HTTP/2 which cannot be read.
 struct Http1Fallback {
     target: Authority,
-    /// Whether it has answered over HTTP/1.1. If not, it may know only HTTP/2, which the next connections then use again.
+    /// Whether it has answered over HTTP/1.1. If not, it may know only HTTP/2, which the next connections
+    /// then use again.
     confirmed: bool,
 }
 
@@ -74,7 +76,8 @@ pub(super) fn now() -> Instant {
 }
 
 impl Pool {
-    /// The second of the `connectors` never uses HTTP/2. `max_age` is the longest time for which a connection gets requests.
+    /// The second of the `connectors` never uses HTTP/2. `max_age` is the longest time for which a connection
+    /// gets requests.
     pub(super) fn new(builder: Builder, connectors: [TimeoutConnector; 2], max_age: Duration) -> Self {
         let mut unpooled_builder = builder.clone();
         unpooled_builder.pool_max_idle_per_host(0);
@@ -92,7 +95,8 @@ impl Pool {
         Self(Arc::new(Shared { builder, connectors, max_age, unpooled, shards, hasher: RandomState::new() }))
     }
 
-    /// Sends a request on an existing connection, or on a new one, and tells whether it can use only HTTP/1.1.
+    /// Sends a request on an existing connection, or on a new one, and tells whether it can use only
+    /// HTTP/1.1.
     pub(super) fn send(&self, request: Request<RequestBody>) -> (ResponseFuture, bool) {
         let Some(shard) = self.0.shard(request.uri()) else {
             return (self.send_unpooled(request, false), false);
@@ -115,8 +119,8 @@ impl Pool {
         self.0.unpooled.send(request, over_http1)
     }
 
-    /// Uses only HTTP/1.1 for this target from now on. If it has not answered over that yet, HTTP/2 is tried again once its
-    /// connections are renewed.
+    /// Uses only HTTP/1.1 for this target from now on. If it has not answered over that yet, HTTP/2 is tried
+    /// again once its connections are renewed.
     pub(super) fn prefer_http1(&self, target: &Uri, confirmed: bool) {
         let Some((shard, target)) = self.0.shard(target).zip(target.authority()) else { return };
         let mut shard = shard.lock();

@@ -11,7 +11,8 @@ use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 pub struct Proxies(Option<Arc<Matcher>>);
 
 impl Proxies {
-    /// Takes the values of `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`. The URLs must pass [`Self::check_url`].
+    /// Takes the values of `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`. The URLs must pass
+    /// [`Self::check_url`].
     #[must_use]
     pub fn new(http: Option<&str>, https: Option<&str>, no_proxy: &[String]) -> Self {
         let bypassed = no_proxy.iter().map(|entry| match entry.as_str() {

@@ -7,7 +7,8 @@ use hub_core::time::Timestamp;
 /// Stands for a number of seconds that does not fit: the retry policy caps it anyway.
 const OVERFLOW_SECONDS: u64 = 1 << 32;
 
-/// How long to wait from `now`; `None` if the value is neither seconds nor a date. A date that has passed means zero.
+/// How long to wait from `now`; `None` if the value is neither seconds nor a date. A date that has passed
+/// means zero.
 #[must_use]
 pub fn retry_after(value: &str, now: Timestamp) -> Option<Duration> {
     let value = value.trim();

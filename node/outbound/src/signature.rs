@@ -8,8 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use hub_core::registry::Secret;
 use hub_core::time::Timestamp;
 
-/// The `webhook-signature` value over `body`: `v1,…` for each secret that is valid at `now`, newest first, separated by
-/// spaces. `timestamp` is in whole seconds. `None` when no secret is valid.
+/// The `webhook-signature` value over `body`: `v1,…` for each secret that is valid at `now`, newest first,
+/// separated by spaces. `timestamp` is in whole seconds. `None` when no secret is valid.
 #[must_use]
 pub fn sign(secrets: &[Secret], id: &str, timestamp: i64, body: &[u8], now: Timestamp) -> Option<String> {
     let mut signature = String::new();

@@ -1,7 +1,7 @@
 //! Keeps the open connections of a client within a limit, by closing the one that has been idle longest.
 //!
-//! The pool of the HTTP library can limit only the idle connections to each address. A limit that suits one service with thousands
-//! of calls would let a few services use up the open files.
+//! The pool of the HTTP library can limit only the idle connections to each address. A limit that suits one
+//! service with thousands of calls would let a few services use up the open files.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,8 +14,9 @@ use tokio::sync::oneshot;
 
 /// How long a new connection waits for an evicted one to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
-/// While more than this many connections are busy and as many are idle, a new one closes an idle one even below the limit. When
-/// the pool renews its connections, it keeps the old ones until their last call has ended, which would double their memory.
+/// While more than this many connections are busy and as many are idle, a new one closes an idle one even
+/// below the limit. When the pool renews its connections, it keeps the old ones until their last call has
+/// ended, which would double their memory.
 const MANY: usize = 1_024;
 
 /// The open connections of one client.
@@ -39,7 +40,8 @@ pub(super) struct SocketId(u64);
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// Requests whose responses have not been read. The pool may start the next before the last one is reported.
+    /// Requests whose responses have not been read. The pool may start the next before the last one is
+    /// reported.
     requests: u64,
     /// Its key in `idle`.
     idle_since: Option<u64>,
@@ -53,7 +55,8 @@ impl Sockets {
         Arc::new(Self { limit, state: Mutex::default() })
     }
 
-    /// Makes room for a new connection. If none is idle, it exceeds the limit: the callers bound their own calls.
+    /// Makes room for a new connection. If none is idle, it exceeds the limit: the callers bound their own
+    /// calls.
     pub(super) async fn open(self: Arc<Self>) -> SocketGuard {
         let (id, closed) = {
             let mut state = self.state.lock();
@@ -73,7 +76,8 @@ impl Sockets {
         guard
     }
 
-    /// Notes that an HTTP/1 response has been read. HTTP/2 needs only one connection for each address, which is never evicted.
+    /// Notes that an HTTP/1 response has been read. HTTP/2 needs only one connection for each address, which
+    /// is never evicted.
     pub(super) fn end_request(&self, id: SocketId) {
         let State { sequence, open, idle } = &mut *self.state.lock();
         let Some(entry) = open.get_mut(&id).filter(|entry| entry.requests > 0) else { return };

@@ -1,5 +1,5 @@
-//! Asks a proxy for a tunnel with `CONNECT`. The connector of hyper-util hides the proxy's status, which tells a dead target from
-//! a refusal.
+//! Asks a proxy for a tunnel with `CONNECT`. The connector of hyper-util hides the proxy's status, which
+//! tells a dead target from a refusal.
 
 use hyper::Request;
 use hyper::client::conn::http1;

@@ -1,5 +1,6 @@
-//! One set of keys that verify tokens: the cluster's secrets, a key set (JWKS) in a file, and one from an identity provider.
-//! It is read again when it may have changed. The provider's part is saved, so that a restart does not need the provider.
+//! One set of keys that verify tokens: the cluster's secrets, a key set (JWKS) in a file, and one from an
+//! identity provider. It is read again when it may have changed. The provider's part is saved, so that a
+//! restart does not need the provider.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -233,7 +234,8 @@ async fn fetch_document(provider: &Provider) -> Result<Value, CodedError> {
     serde_json::from_str(&text).map_err(|error| unusable(provider).with_source(error))
 }
 
-/// Tells a key set without a usable key from a damaged file or an error page, which leave the last keys in use.
+/// Tells a key set without a usable key from a damaged file or an error page, which leave the last keys in
+/// use.
 fn withdraws_all_keys(document: &Value) -> bool {
     document["keys"].is_array()
         && matches!(KeySet::default().with_jwks(&document.to_string()), Err(KeyError::Empty(_)))

@@ -89,7 +89,8 @@ pub(crate) fn keys_check(verifier: &Verifier) -> Option<Check> {
     })
 }
 
-/// Sessions outlast each step of a change of these keys. A node with none of them is alone, and its sessions end with it.
+/// Sessions outlast each step of a change of these keys. A node with none of them is alone, and its sessions
+/// end with it.
 fn set_session_secrets(context: &NodeContext, verifier: &Verifier) {
     let Config { auth, raft, .. } = &*context.config;
     let shared = [&auth.secret_key, &raft.cluster_key, &auth.other_secret_key, &raft.other_cluster_key];
@@ -123,9 +124,9 @@ fn claim_names(auth: &Auth) -> ClaimNames {
     }
 }
 
-/// The key with which nodes authenticate each other, as configured: `CLUSTER_KEY`, or derived from `SECRET_KEY`. While it is
-/// being changed, `OTHER_CLUSTER_KEY` is either kind: another `CLUSTER_KEY`, or the `SECRET_KEY` that the other one is derived
-/// from.
+/// The key with which nodes authenticate each other, as configured: `CLUSTER_KEY`, or derived from
+/// `SECRET_KEY`. While it is being changed, `OTHER_CLUSTER_KEY` is either kind: another `CLUSTER_KEY`, or the
+/// `SECRET_KEY` that the other one is derived from.
 #[must_use]
 pub(crate) fn configured_key(config: &Config) -> Option<ClusterKey> {
     // The last form is the text as written, the only one that earlier versions know.

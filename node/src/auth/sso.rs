@@ -1,4 +1,5 @@
-//! The console's side of OpenID Connect: the code flow with PKCE. The browser carries what the callback needs, so any node can take it.
+//! The console's side of OpenID Connect: the code flow with PKCE. The browser carries what the callback
+//! needs, so any node can take it.
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ use super::identity_provider::Provider;
 use crate::config::{Config, Issuer, is_safe_for_keys};
 use crate::settings::Settings;
 
-/// What the hub reads of a token response. Some providers give the other fields wrong types, such as a text for `expires_in`.
+/// What the hub reads of a token response. Some providers give the other fields wrong types, such as a text
+/// for `expires_in`.
 #[derive(Debug, Serialize, Deserialize)]
 struct IdTokenResponse {
     access_token: AccessToken,

@@ -16,7 +16,8 @@ pub(super) fn check(backup: &File) -> Result<Header, CodedError> {
     read(backup, |_| Ok(()))
 }
 
-/// Passes the content of the file to `take`, in order. Returns the header once the whole file has been checked. Blocks.
+/// Passes the content of the file to `take`, in order. Returns the header once the whole file has been
+/// checked. Blocks.
 pub(super) fn read(
     mut backup: &File,
     mut take: impl FnMut(Item) -> Result<(), CodedError>,

@@ -1,6 +1,7 @@
-//! The file of a backup: `MHBACKUP | version u32`, then frames: `kind u8 | length u32 | content`, big-endian. The first frame is
-//! the header, the last one the SHA-256 of everything before its content. Each part begins with a frame that gives its name and
-//! length. Frames with its bytes follow; they may be empty while there is nothing to send yet.
+//! The file of a backup: `MHBACKUP | version u32`, then frames: `kind u8 | length u32 | content`, big-endian.
+//! The first frame is the header, the last one the SHA-256 of everything before its content. Each part begins
+//! with a frame that gives its name and length. Frames with its bytes follow; they may be empty while there
+//! is nothing to send yet.
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -71,7 +72,8 @@ pub struct DatabasePosition {
     pub server: String,
     /// The server's time.
     pub at: Timestamp,
-    /// How far it had written its log: `pg_current_wal_lsn()`. Empty if the server refused that: earlier versions require the field.
+    /// How far it had written its log: `pg_current_wal_lsn()`. Empty if the server refused that: earlier
+    /// versions require the field.
     pub wal: String,
     /// On which timeline.
     pub timeline: u32,
@@ -160,7 +162,8 @@ impl Encoder {
         self.json(FRAME_PART, part)
     }
 
-    /// At most [`MAX_FRAME_LEN`] bytes of the part. They may be none, which shows the reader that the work continues.
+    /// At most [`MAX_FRAME_LEN`] bytes of the part. They may be none, which shows the reader that the work
+    /// continues.
     pub(super) fn data(&mut self, bytes: &[u8]) -> Bytes {
         self.frame(FRAME_DATA, bytes)
     }

@@ -34,11 +34,12 @@ pub struct Restored {
     pub open_sagas: usize,
 }
 
-/// Restores the backup into `data`, which must be empty or not exist. If this ends early, no node can start with the folder.
+/// Restores the backup into `data`, which must be empty or not exist. If this ends early, no node can start
+/// with the folder.
 ///
-/// The new cluster has its own id, and its state names none of the old nodes. So neither cluster mistakes the other for itself,
-/// and the new one calls no old node. Its generation is higher than the old one, so that it replaces the copies that the old
-/// cluster wrote to a database.
+/// The new cluster has its own id, and its state names none of the old nodes. So neither cluster mistakes the
+/// other for itself, and the new one calls no old node. Its generation is higher than the old one, so that it
+/// replaces the copies that the old cluster wrote to a database.
 ///
 /// # Errors
 /// The backup is incomplete, the folder is not empty, or the disk fails.

@@ -33,7 +33,8 @@ const MAX_BYTES_PER_SECOND: u64 = 64 << 20;
 const CHANNEL_CAPACITY: usize = 4;
 /// Interval of empty chunks, which show that the node is still copying the messages.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// A backup ends if its reader takes no chunk for this long. Until then, it blocks other backups, and its copy fills the disk.
+/// A backup ends if its reader takes no chunk for this long. Until then, it blocks other backups, and its
+/// copy fills the disk.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a growing copy looks at the disk, and about what it writes in that time.
 const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -90,7 +91,8 @@ impl BackupSource {
         Self { ports: Arc::new(ports), slot: Arc::new(Semaphore::new(1)) }
     }
 
-    /// A full copy of the messages may become as large as their database. The size of another is not known before.
+    /// A full copy of the messages may become as large as their database. The size of another is not known
+    /// before.
     fn check_disk_space(&self, scope: BackupScope) -> Result<(), BackupError> {
         let (Some((group, _)), BackupScope::Full) = (&self.ports.messages, scope) else { return Ok(()) };
 
@@ -99,7 +101,8 @@ impl BackupSource {
         if needed > free { Err(BackupError::NoSpace { needed, free }) } else { Ok(()) }
     }
 
-    /// Begins to copy the messages, if the nodes store them. The copy ends before it takes the space of new messages.
+    /// Begins to copy the messages, if the nodes store them. The copy ends before it takes the space of new
+    /// messages.
     async fn copy_messages(
         &self,
         only: Option<NeededHistory>,
@@ -142,11 +145,12 @@ impl BackupSource {
 
 #[async_trait]
 impl Backups for BackupSource {
-    /// Copies the control state first and then the messages, which are therefore a moment newer, never older. The store of the
-    /// messages always knows first: a transaction's messages are held before they join it, they are released or dropped before it
-    /// counts as settled, and it is archived before it is forgotten. In the other order, a transaction could be committed in the
-    /// backup while its messages are missing. One case remains: a transaction that is decided between the two copies is undecided
-    /// in the backup, and waits for an operator like every other open one.
+    /// Copies the control state first and then the messages, which are therefore a moment newer, never older.
+    /// The store of the messages always knows first: a transaction's messages are held before they join it,
+    /// they are released or dropped before it counts as settled, and it is archived before it is forgotten.
+    /// In the other order, a transaction could be committed in the backup while its messages are missing. One
+    /// case remains: a transaction that is decided between the two copies is undecided in the backup, and
+    /// waits for an operator like every other open one.
     async fn begin(&self, scope: BackupScope, deadline: Instant) -> Result<Box<dyn Backup>, BackupError> {
         let permit = Arc::clone(&self.slot).try_acquire_owned().map_err(|_| BackupError::Busy)?;
         self.check_disk_space(scope)?;
@@ -269,7 +273,8 @@ async fn send(
 
 /// Where chunks go, no faster than [`MAX_BYTES_PER_SECOND`].
 struct ThrottledSink {
-    /// Keeps other backups out. It is released before `out` closes, so a reader that has seen the end can begin the next one.
+    /// Keeps other backups out. It is released before `out` closes, so a reader that has seen the end can
+    /// begin the next one.
     _permit: OwnedSemaphorePermit,
     sender: mpsc::Sender<Bytes>,
     clock: Arc<dyn Clock>,

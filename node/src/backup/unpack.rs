@@ -74,7 +74,8 @@ impl PartWriter {
     }
 }
 
-/// Writes each part into a file of its own under `folder`. Do not use these files before this returns. Blocks.
+/// Writes each part into a file of its own under `folder`. Do not use these files before this returns.
+/// Blocks.
 pub(super) fn unpack(backup: &File, folder: &Path) -> Result<Unpacked, CodedError> {
     let mut parts = Vec::new();
     let mut writing = None::<PartWriter>;
@@ -98,8 +99,9 @@ impl Unpacked {
         Some(self.parts.swap_remove(index).1)
     }
 
-    /// The control state, the last log entry that it includes, and the node that it now belongs to. With `restore`, it becomes
-    /// the first state of a new cluster; otherwise it stays as it was, and the node is 0.
+    /// The control state, the last log entry that it includes, and the node that it now belongs to. With
+    /// `restore`, it becomes the first state of a new cluster; otherwise it stays as it was, and the node
+    /// is 0.
     pub(super) async fn open_control(
         &mut self,
         folder: &Path,
@@ -122,8 +124,8 @@ impl Unpacked {
         Ok((view.view(), machine.applied(), node))
     }
 
-    /// The messages, if they are in the backup, and the last log entry that they include. `alone` is the only node of a new
-    /// cluster, if they are for one.
+    /// The messages, if they are in the backup, and the last log entry that they include. `alone` is the only
+    /// node of a new cluster, if they are for one.
     pub(super) async fn open_messages(
         &mut self,
         folder: &Path,

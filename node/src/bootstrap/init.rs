@@ -1,4 +1,5 @@
-//! The first start of a cluster's founder creates the Raft groups. Every later start checks that their logs are still there.
+//! The first start of a cluster's founder creates the Raft groups. Every later start checks that their logs
+//! are still there.
 
 use hub_core::control::State;
 use hub_core::error::code;
@@ -8,8 +9,8 @@ use crate::error::CodedError;
 use crate::groups::Groups;
 use crate::identity::Identity;
 
-/// Creates the groups on the first node of a cluster, with itself as the only member. This happens only once: a second time
-/// would create another cluster.
+/// Creates the groups on the first node of a cluster, with itself as the only member. This happens only once:
+/// a second time would create another cluster.
 pub(crate) async fn init_cluster(
     groups: &Groups,
     identity: &Identity,
@@ -28,8 +29,8 @@ pub(crate) async fn init_cluster(
     Ok(())
 }
 
-/// Refuses a log that is empty although this node took part in its group: the node's votes are lost as well, and it might cast
-/// them again for another leader.
+/// Refuses a log that is empty although this node took part in its group: the node's votes are lost as well,
+/// and it might cast them again for another leader.
 async fn check_logs(groups: &Groups) -> Result<(), CodedError> {
     let mut empty = groups.control.is_empty().await?.then_some("control");
     if let Some(messages) = &groups.messages.group
@@ -42,7 +43,8 @@ async fn check_logs(groups: &Groups) -> Result<(), CodedError> {
     Err(CodedError::new(code::DAMAGED, detail))
 }
 
-/// Whether this node is its whole cluster. A node that has just joined may not have heard of the other members yet.
+/// Whether this node is its whole cluster. A node that has just joined may not have heard of the other
+/// members yet.
 pub(crate) fn is_alone(state: &State, identity: &Identity) -> bool {
     if state.members.is_empty() {
         return identity.founder;

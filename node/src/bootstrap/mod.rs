@@ -1,5 +1,5 @@
-//! How a node enters a cluster: it founds one, joins one, or forms one with its peers. [`hub_core::membership::bootstrap`]
-//! decides; this module acts.
+//! How a node enters a cluster: it founds one, joins one, or forms one with its peers.
+//! [`hub_core::membership::bootstrap`] decides; this module acts.
 
 pub(crate) mod init;
 pub(crate) mod join_client;
@@ -33,7 +33,8 @@ use crate::error::CodedError;
 const IDENTITY_CONFLICT_GRACE: Duration = Duration::from_secs(8);
 /// The backoff between two rounds of requests.
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(250);
-/// How long a node that is about to found a cluster first waits for an invitation from a cluster that expects it.
+/// How long a node that is about to found a cluster first waits for an invitation from a cluster that expects
+/// it.
 const INVITATION_WAIT: Duration = Duration::from_secs(2);
 
 /// The request with which a node asks to be admitted.
@@ -96,7 +97,8 @@ pub(crate) trait PeerClient: Send + Sync {
 pub(crate) trait BootstrapEnv: Send + Sync {
     /// The last cluster that expected a member at this address.
     fn invitation(&self) -> Option<Invitation>;
-    /// Durably promises to wait for the cluster of `founder`. Returns `false` if another founder already has the promise.
+    /// Durably promises to wait for the cluster of `founder`. Returns `false` if another founder already has
+    /// the promise.
     ///
     /// # Errors
     /// The disk fails.
@@ -247,8 +249,8 @@ impl Bootstrapper<'_> {
         states
     }
 
-    /// Why this node's clock must not set the time of a new cluster. That time never goes back, and messages accepted with a
-    /// slow clock would be given up as too old once somebody corrects it.
+    /// Why this node's clock must not set the time of a new cluster. That time never goes back, and messages
+    /// accepted with a slow clock would be given up as too old once somebody corrects it.
     fn clock_problem(&self, peers: &PeerClocks) -> Option<String> {
         implausible_clock(self.clock.wall())
             .or_else(|| peers.disagreement().filter(|_| !peers.majority_agrees()))

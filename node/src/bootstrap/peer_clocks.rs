@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hub_core::time::{LeaderClock, Timestamp};
 
-/// The last measured skew of each peer. It still counts after the peer has stopped, or a founder with a wrong clock would only
-/// have to wait until its peers time out.
+/// The last measured skew of each peer. It still counts after the peer has stopped, or a founder with a wrong
+/// clock would only have to wait until its peers time out.
 #[derive(Default)]
 pub(super) struct PeerClocks(BTreeMap<String, Duration>);
 

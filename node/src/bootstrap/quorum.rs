@@ -16,8 +16,9 @@ use crate::identity::Identity;
 /// How long this node waits for its vote after it has caught up.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether the second node votes at once: if the operator wants that, or if the cluster is being formed and needs the vote to
-/// begin. Otherwise it waits for a third, because a cluster of two stops when either of them stops.
+/// Whether the second node votes at once: if the operator wants that, or if the cluster is being formed and
+/// needs the vote to begin. Otherwise it waits for a third, because a cluster of two stops when either of
+/// them stops.
 const fn promotes_second_node(two_nodes: bool, identity: &Identity) -> bool {
     two_nodes || identity.forming.is_some()
 }
@@ -48,7 +49,8 @@ pub(crate) fn second_voter_policy(
     votes
 }
 
-/// While a cluster is being formed, waits until a majority of its nodes votes. It accepts no writes before that.
+/// While a cluster is being formed, waits until a majority of its nodes votes. It accepts no writes before
+/// that.
 pub(crate) async fn wait_for_quorum(
     identity: &Identity,
     control: &ControlGroup,
@@ -62,9 +64,9 @@ pub(crate) async fn wait_for_quorum(
     }
 }
 
-/// Like [`wait_for_quorum`], but gives up if this node gets no vote. A new cluster lets this node vote as soon as it
-/// has caught up. If it does not, it was formed before, and has lost its other voters, perhaps in a recovery. This node then
-/// starts without a vote.
+/// Like [`wait_for_quorum`], but gives up if this node gets no vote. A new cluster lets this node vote as
+/// soon as it has caught up. If it does not, it was formed before, and has lost its other voters, perhaps in
+/// a recovery. This node then starts without a vote.
 pub(crate) async fn wait_at_start(context: &NodeContext, groups: &Groups, identity: &Identity) {
     let control = &groups.control;
     let gets_no_vote = async {

@@ -3,12 +3,13 @@
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{Directive, ParseError};
 
-/// Libraries that log too much at `info`. An error of `lapin` is a lost connection, and one of `openraft` is a stop or a
-/// change of leader: the hub itself logs what an operator must know about both.
+/// Libraries that log too much at `info`. An error of `lapin` is a lost connection, and one of `openraft` is
+/// a stop or a change of leader: the hub itself logs what an operator must know about both.
 const QUIET_LIBRARIES: &str = "openraft=off,h2=warn,hyper=warn,tonic=warn,tower=warn,sqlx=warn,raft_log=error,chunked_wal=error,\
      lapin=off,rustls=warn";
 
-/// The crate names that released versions logged under, and where their lines come from. Filters may use either.
+/// The crate names that released versions logged under, and where their lines come from. Filters may use
+/// either.
 const RENAMED: [(&str, &str); 4] = [
     ("hub_config", "hub_node::config"),
     ("hub_node_runtime", "hub_node_workers"),
@@ -16,8 +17,8 @@ const RENAMED: [(&str, &str); 4] = [
     ("hub_tools", "hub_devtools"),
 ];
 
-/// The filter for a level such as `debug` or `warn,hub_raft=debug`. What it does not name is logged at `info`, and libraries stay
-/// quiet.
+/// The filter for a level such as `debug` or `warn,hub_raft=debug`. What it does not name is logged at
+/// `info`, and libraries stay quiet.
 ///
 /// # Errors
 /// The text is not a valid filter.
@@ -34,7 +35,8 @@ fn current_name(directive: &str) -> String {
         .unwrap_or_else(|| directive.to_owned())
 }
 
-/// At `trace`, libraries log the bytes that they send and receive, with credentials and the content of messages.
+/// At `trace`, libraries log the bytes that they send and receive, with credentials and the content of
+/// messages.
 fn at_most_debug(directive: &str) -> String {
     let whole = directive.parse::<Directive>().map(|parsed| parsed.to_string()).unwrap_or_default();
     whole.strip_suffix("trace").map_or_else(|| directive.to_owned(), |rest| format!("{rest}debug"))

@@ -57,7 +57,8 @@ fn put(values: &mut Values, problems: &mut Vec<Problem>, path: String, raw: Raw,
     };
     // The raw text is also valid as a key or as the name of an existing folder, so keep it.
     let raw = if key.secret || key.is_path { raw } else { raw.clean() };
-    // A secret given by value in a later layer replaces one given by file in an earlier layer, and vice versa.
+    // A secret given by value in a later layer replaces one given by file in an earlier layer, and vice
+    // versa.
     if let Some(by_value) = path.strip_suffix(FILE_SUFFIX) {
         values.remove(by_value);
     }
@@ -65,7 +66,8 @@ fn put(values: &mut Values, problems: &mut Vec<Problem>, path: String, raw: Raw,
     values.insert(path, Effective { raw, source });
 }
 
-/// Reads the configuration file. It may be missing unless it was named explicitly. Returns whether it has any text.
+/// Reads the configuration file. It may be missing unless it was named explicitly. Returns whether it has any
+/// text.
 pub(super) fn read_file(path: &Path, named: bool, values: &mut Values, problems: &mut Vec<Problem>) -> bool {
     let mut refuse = |detail| {
         problems.push(Problem::new(path.display().to_string(), Source::Default, detail));
@@ -243,8 +245,8 @@ fn flat_name(name: &str) -> Option<String> {
     paths.flatten().find(|path| path.replace('.', "_") == flat)
 }
 
-/// The setting that was probably meant by an unknown name that begins like a setting's: a short name with the prefix, or a typing
-/// error.
+/// The setting that was probably meant by an unknown name that begins like a setting's: a short name with the
+/// prefix, or a typing error.
 fn suggest_name(name: &str) -> Option<String> {
     let rest = name.strip_prefix(ENV_PREFIX)?;
     if short_name(rest).is_some() {

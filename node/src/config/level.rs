@@ -73,7 +73,8 @@ fn parse_level(word: &str) -> Result<&'static str, String> {
     })
 }
 
-/// Whether it names one of the modules, a part of one (`hub_raft::group`), or a library that belongs to one (`hyper_util`).
+/// Whether it names one of the modules, a part of one (`hub_raft::group`), or a library that belongs to one
+/// (`hyper_util`).
 fn is_module(word: &str) -> bool {
     let rest = MODULES.iter().find_map(|module| word.strip_prefix(*module));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with("::") || rest.starts_with('_'))

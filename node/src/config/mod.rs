@@ -1,5 +1,5 @@
-//! Configuration: defaults < `message-hub.toml` < environment < flags. Everything is read and validated before anything else
-//! happens. [`load`] reports every mistake with its source.
+//! Configuration: defaults < `message-hub.toml` < environment < flags. Everything is read and validated
+//! before anything else happens. [`load`] reports every mistake with its source.
 
 mod caller;
 mod enums;
@@ -99,7 +99,8 @@ pub fn load(inputs: &Inputs) -> Result<Loaded, ConfigErrors> {
     Err(ConfigErrors(problems))
 }
 
-/// The text of one setting, if it is set. It does not matter whether the others are valid, or their files readable.
+/// The text of one setting, if it is set. It does not matter whether the others are valid, or their files
+/// readable.
 #[must_use]
 pub fn unchecked_text(inputs: &Inputs, path: &str) -> Option<String> {
     let (values, _) = read_layers(inputs, &mut Diagnostics::default());

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use hub_core::parse;
 
-/// The intended path, and a warning if there is one. A path that exists exactly as written is always used as is: a node must
-/// find its folder again.
+/// The intended path, and a warning if there is one. A path that exists exactly as written is always used as
+/// is: a node must find its folder again.
 ///
 /// # Errors
 /// What to write instead.

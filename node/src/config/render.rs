@@ -41,8 +41,8 @@ pub fn default_toml() -> String {
     text
 }
 
-/// The effective settings, without secrets. Comments say where each non-default value came from, and mark settings that a
-/// running node can reload.
+/// The effective settings, without secrets. Comments say where each non-default value came from, and mark
+/// settings that a running node can reload.
 #[must_use]
 pub fn show(loaded: &Loaded) -> String {
     let mut text = String::from(

@@ -1,5 +1,5 @@
-//! The table of settings: one entry declares the field, its type, its default and its description, so that reading, `config
-//! default` and `config show` cannot disagree.
+//! The table of settings: one entry declares the field, its type, its default and its description, so that
+//! reading, `config default` and `config show` cannot disagree.
 
 use std::collections::BTreeMap;
 
@@ -52,8 +52,8 @@ impl<'a> Reader<'a> {
         Self { values, diagnostics }
     }
 
-    /// The value of one setting. An invalid one is recorded as a problem, and its default takes its place, so that the rest can
-    /// still be checked.
+    /// The value of one setting. An invalid one is recorded as a problem, and its default takes its place, so
+    /// that the rest can still be checked.
     pub(super) fn take<T: Setting>(&mut self, section: &str, name: &str, default: &str) -> Option<T> {
         let path = format!("{section}.{name}");
         if let Some(Effective { raw, source }) = self.values.get(&path) {
@@ -71,10 +71,12 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Declares the sections of the configuration. A section within another one is declared by its full name: `in "raft.tls"`.
+/// Declares the sections of the configuration. A section within another one is declared by its full name:
+/// `in "raft.tls"`.
 ///
-/// `reload` before a default marks a setting that can change while a node runs. Use it only if everything that reads the
-/// setting follows the node's `Settings`, and if no check relates it to a setting that needs a restart.
+/// `reload` before a default marks a setting that can change while a node runs. Use it only if everything
+/// that reads the setting follows the node's `Settings`, and if no check relates it to a setting that needs a
+/// restart.
 macro_rules! settings {
     ($(
         $(#[doc = $section_doc:literal])*
@@ -113,13 +115,15 @@ macro_rules! settings {
         }
 
         impl Config {
-            /// Reads every section, even after a mistake, so that all mistakes are reported. `None` only if a default is invalid.
+            /// Reads every section, even after a mistake, so that all mistakes are reported. `None` only if a
+            /// default is invalid.
             pub(super) fn read(reader: &mut $crate::config::schema::Reader<'_>) -> Option<Self> {
                 $(let $section = $Section::read(reader);)*
                 Some(Self { $($section: $section?,)* })
             }
 
-            /// Applies those changes in `newer` that need no restart. Returns section and key of every difference.
+            /// Applies those changes in `newer` that need no restart. Returns section and key of every
+            /// difference.
             pub fn take_over(&mut self, newer: &Self) -> Vec<(&'static str, &'static str)> {
                 let mut differing = Vec::new();
                 $(self.$section.take_over(&newer.$section, &mut differing);)*

@@ -29,11 +29,11 @@ settings! {
     node: Node {
         /// The data folder: identity, logs, snapshots and database. Each node needs its own.
         data: PathBuf = "message-hub-data",
-        /// How long a stopping node still takes requests after `/readyz` has turned to 503, so that load balancers
-        /// notice.
+        /// How long a stopping node still takes requests after `/readyz` has turned to 503, so that load
+        /// balancers notice.
         drain_delay: Duration = reload "1s",
-        /// How long a stopping node may take to finish deliveries and requests, and to hand over its leaderships. Then it
-        /// stops at once.
+        /// How long a stopping node may take to finish deliveries and requests, and to hand over its
+        /// leaderships. Then it stops at once.
         drain_limit: Duration = reload "30s",
     }
 
@@ -45,7 +45,8 @@ settings! {
         extra_port: u16 = "0",
         /// Base URL at which clients and other nodes reach this node. Derived from `listen` when empty.
         advertise: Option<String> = "",
-        /// Limit on open connections. Others wait to be accepted. Empty: 8,192, or fewer if the system allows few open files.
+        /// Limit on open connections. Others wait to be accepted. Empty: 8,192, or fewer if the system allows
+        /// few open files.
         max_connections: Option<usize> = reload "",
         /// Limit on requests at a time. Others get 503 at once.
         max_in_flight: usize = reload "4096",
@@ -59,8 +60,8 @@ settings! {
         open_metrics: bool = reload "true",
         /// Serve `/docs` and `/openapi.json` without a token.
         open_docs: bool = reload "true",
-        /// Web pages that may call this node from a browser (CORS), such as `https://console.example.com`. They send a token
-        /// of their own. Empty: none but the node's.
+        /// Web pages that may call this node from a browser (CORS), such as `https://console.example.com`.
+        /// They send a token of their own. Empty: none but the node's.
         cors_origins: Vec<WebOrigin> = "",
     }
 
@@ -74,12 +75,13 @@ settings! {
     ui_sso in "ui.sso": UiSso {
         /// The name of one of `auth.issuers`. Its `audience` is the console's client id.
         issuer: Option<String> = reload "",
-        /// The address at which people open the hub, such as `https://hub.example.com`. Register it at the provider as a
-        /// redirect URI, with `/ui/sso/callback` appended.
+        /// The address at which people open the hub, such as `https://hub.example.com`. Register it at the
+        /// provider as a redirect URI, with `/ui/sso/callback` appended.
         url: Option<String> = reload "",
         /// The client's secret, unless it is a public client.
         client_secret: Option<Secret> = reload "" as "SSO_CLIENT_SECRET",
-        /// The scopes to ask for besides `openid`. Some providers put groups into the ID token only with the scope `groups`.
+        /// The scopes to ask for besides `openid`. Some providers put groups into the ID token only with the
+        /// scope `groups`.
         scopes: Vec<String> = reload "profile,email",
         /// How long a session lasts. A change of a person's groups takes effect with the next one.
         session_ttl: Duration = reload "1h",
@@ -101,57 +103,61 @@ settings! {
         listen: SocketAddr = "127.0.0.1:8300",
         /// `host:port` at which other nodes reach this node. Derived from `listen` when empty.
         advertise: Option<HostPort> = "",
-        /// Heartbeat and election times: `default` (50 ms, 200-400 ms), `fast` (50 ms, 150-250 ms) or `wan` (500 ms, 2-4 s).
+        /// Heartbeat and election times: `default` (50 ms, 200-400 ms), `fast` (50 ms, 150-250 ms) or `wan`
+        /// (500 ms, 2-4 s).
         profile: RaftProfile = "default",
-        /// The cluster's name, the same on all its nodes. An empty node joins a cluster of this name that lacks a
-        /// member. If only a cluster of another name does, the node waits and says so.
+        /// The cluster's name, the same on all its nodes. An empty node joins a cluster of this name that
+        /// lacks a member. If only a cluster of another name does, the node waits and says so.
         cluster_name: Option<String> = "",
-        /// Nodes of the cluster to join, `host:port` each. One that answers is enough. Without any, the node is a cluster
-        /// of one.
+        /// Nodes of the cluster to join, `host:port` each. One that answers is enough. Without any, the node
+        /// is a cluster of one.
         join: Vec<HostPort> = "",
         /// How long a starting node tries to reach the cluster that it joins or forms.
         join_timeout: Duration = "60s",
-        /// Form a new cluster of this many nodes out of `peers`. The first of them in sorted order founds it. 0: do not.
+        /// Form a new cluster of this many nodes out of `peers`. The first of them in sorted order founds it.
+        /// 0: do not.
         expect: u16 = "0",
-        /// The nodes that form the cluster, including this one: `host:port` each, or one name that resolves to all of
-        /// them.
+        /// The nodes that form the cluster, including this one: `host:port` each, or one name that resolves
+        /// to all of them.
         peers: Vec<HostPort> = "",
         /// Let the second node vote at once. A cluster of two then stops when either node stops.
         two_nodes: bool = "false",
-        /// Remove a voter for good after this long without an answer, if the cluster can then bear more failures: in
-        /// practice, once another node votes in its place. 0s: never.
+        /// Remove a voter for good after this long without an answer, if the cluster can then bear more
+        /// failures: in practice, once another node votes in its place. 0s: never.
         remove_dead_after: Duration = reload "10m",
         /// Allow unencrypted traffic between nodes on different machines.
         plain_peers: bool = "false",
         /// The secret that all nodes share, at least 32 bytes. Derived from `auth.secret_key` when empty.
         cluster_key: Option<Secret> = "" as "CLUSTER_KEY",
-        /// A second key that nodes accept while you change `cluster_key`. Restart all nodes with the new key here,
-        /// then with the two exchanged, then without this one.
+        /// A second key that nodes accept while you change `cluster_key`. Restart all nodes with the new key
+        /// here, then with the two exchanged, then without this one.
         other_cluster_key: Option<Secret> = "" as "OTHER_CLUSTER_KEY",
         /// Limit on bytes of writes that wait for their commit in one node. Others get 503.
         max_waiting: ByteSize = reload "128MiB",
-        /// Size of the log of messages that is kept for nodes that are away; at least 16MiB. A node reads it at each start.
-        /// Empty: a tenth of the disk, at most 1GiB.
+        /// Size of the log of messages that is kept for nodes that are away; at least 16MiB. A node reads it
+        /// at each start. Empty: a tenth of the disk, at most 1GiB.
         log_bytes: Option<ByteSize> = "",
-        /// Erased content leaves the files of a node within this time: the logs keep no older entry. A node that is away
-        /// for more than two fifths of it may need a snapshot. From 10s to 30d.
+        /// Erased content leaves the files of a node within this time: the logs keep no older entry. A node
+        /// that is away for more than two fifths of it may need a snapshot. From 10s to 30d.
         log_age: Duration = "24h",
-        /// Finish an upgrade as soon as every node runs the new version. Otherwise run `message-hub cluster upgrade
-        /// --finish`; until then each node can go back to the version before.
+        /// Finish an upgrade as soon as every node runs the new version. Otherwise run
+        /// `message-hub cluster upgrade --finish`; until then each node can go back to the version before.
         finish_upgrades: bool = reload "false",
     }
 
-    /// Encryption between nodes. Both sides show a certificate of the same authority. The names in it do not matter, so
-    /// nodes can move. The node reads the files again when they change.
+    /// Encryption between nodes. Both sides show a certificate of the same authority. The names in it do not
+    /// matter, so nodes can move. The node reads the files again when they change.
     raft_tls in "raft.tls": RaftTls {
-        /// `off`: plain only. `allow`: both on the same port, and plain only if the other node cannot encrypt. `require`:
-        /// encrypted only. To encrypt a running cluster, restart all nodes with `allow`, then all with `require`.
+        /// `off`: plain only. `allow`: both on the same port, and plain only if the other node cannot
+        /// encrypt. `require`: encrypted only. To encrypt a running cluster, restart all nodes with `allow`,
+        /// then all with `require`.
         mode: Mode = "off",
         /// This node's certificate, followed by any intermediate ones (PEM).
         cert_file: Option<PathBuf> = "",
         /// Its key (PEM), without a password.
         key_file: Option<PathBuf> = "",
-        /// The authority that signed all nodes' certificates (PEM). While you replace it, put both into one file.
+        /// The authority that signed all nodes' certificates (PEM). While you replace it, put both into one
+        /// file.
         ca_file: Option<PathBuf> = "",
     }
 
@@ -161,33 +167,35 @@ settings! {
         enabled: bool = "true",
         /// The key that signs and checks tokens (HS256), at least 32 bytes: `openssl rand -base64 48`.
         secret_key: Option<Secret> = "" as "SECRET_KEY",
-        /// A second key that tokens may be signed with, and that nodes accept, while you change `secret_key`. Restart
-        /// all nodes with the new key here, then with the two exchanged, then without this one.
+        /// A second key that tokens may be signed with, and that nodes accept, while you change `secret_key`.
+        /// Restart all nodes with the new key here, then with the two exchanged, then without this one.
         other_secret_key: Option<Secret> = "" as "OTHER_SECRET_KEY",
-        /// A JSON Web Key Set with public keys (RS256, ES256, EdDSA) that may also sign tokens. The node reads it again
-        /// when it changes.
+        /// A JSON Web Key Set with public keys (RS256, ES256, EdDSA) that may also sign tokens. The node
+        /// reads it again when it changes.
         jwks_file: Option<PathBuf> = "" as "JWKS_FILE",
-        /// The same, from an identity provider. The node fetches it every five minutes, and soon after a token names an
-        /// unknown key.
+        /// The same, from an identity provider. The node fetches it every five minutes, and soon after a
+        /// token names an unknown key.
         jwks_url: Option<String> = "" as "JWKS_URL",
         /// Ask the `issuer` where its key set is, at `/.well-known/openid-configuration`.
         discover: bool = "false",
         /// Only accept tokens with this `iss`, if set.
         issuer: Option<String> = "",
-        /// Only accept tokens with this `aud`. If it is empty, tokens that the identity provider made for other applications are
-        /// accepted as well.
+        /// Only accept tokens with this `aud`. If it is empty, tokens that the identity provider made for
+        /// other applications are accepted as well.
         audience: Option<String> = "",
-        /// Claims with the scopes in an identity provider's tokens: a list, or words in a string. Dots lead into objects:
-        /// `realm_access.roles`.
+        /// Claims with the scopes in an identity provider's tokens: a list, or words in a string. Dots lead
+        /// into objects: `realm_access.roles`.
         scope_claims: Vec<String> = "scope",
         /// The claim that names the service in an identity provider's tokens.
         service_claim: String = "sub",
         /// Services by the value of that claim, where their names differ: `0oa1b2c3=orders`.
         services: Vec<CallerMapping> = "",
-        /// Further issuers, as tables `[auth.issuers.NAME]` with `issuer` and `audience`. Their tokens have only what `grants`
-        /// give them, and the settings above do not apply to them. In the environment, write JSON.
+        /// Further issuers, as tables `[auth.issuers.NAME]` with `issuer` and `audience`. Their tokens have
+        /// only what `grants` give them, and the settings above do not apply to them. In the environment,
+        /// write JSON.
         issuers: Issuers = reload "",
-        /// What their subjects and groups may do, as tables `[[auth.grants]]`. In the environment, write JSON.
+        /// What their subjects and groups may do, as tables `[[auth.grants]]`. In the environment, write
+        /// JSON.
         grants: Grants = reload "",
     }
 
@@ -199,31 +207,35 @@ settings! {
         max_age: Duration = reload "7d",
         /// How long ended messages are kept, except dead letters.
         retention: Duration = reload "7d",
-        /// Built-in store: while its data is larger than this, the oldest ended messages go early. `auto`: two fifths of the
-        /// smallest disk. 0: no limit. Empty: `auto` in a new cluster, no limit in one that was upgraded from 0.3 or restored.
+        /// Built-in store: while its data is larger than this, the oldest ended messages go early. `auto`:
+        /// two fifths of the smallest disk. 0: no limit. Empty: `auto` in a new cluster, no limit in one that
+        /// was upgraded from 0.3 or restored.
         retention_bytes: Option<HistoryLimit> = reload "",
         /// Built-in store: how long the idempotency key of a message is remembered; 5m to 24h.
         key_retention: Duration = reload "24h",
         /// How long dead letters are kept, unless they are replayed or discarded; at least 1h. 0: forever.
         dead_letter_retention: Duration = reload "30d",
-        /// Limit on content and metadata of all dead letters; at least 16MiB. The largest service loses its oldest. 0: no limit.
+        /// Limit on content and metadata of all dead letters; at least 16MiB. The largest service loses its
+        /// oldest. 0: no limit.
         dead_letter_bytes: ByteSize = reload "4GiB",
         /// How long the record of what operators did is kept.
         audit_retention: Duration = reload "365d",
-        /// Limit on open messages for one target. Others get 429, unless their sender or tenant has few of them.
+        /// Limit on open messages for one target. Others get 429, unless their sender or tenant has few of
+        /// them.
         backlog_limit: u64 = reload "100000",
-        /// Limit on bytes of open messages for one target, content and metadata. Others get 429, as with `backlog_limit`.
-        /// 0: no limit.
+        /// Limit on bytes of open messages for one target, content and metadata. Others get 429, as with
+        /// `backlog_limit`. 0: no limit.
         backlog_bytes: ByteSize = reload "1GiB",
-        /// Refuse new messages for a target (429) while one that is due has waited for this long. 0: no limit.
+        /// Refuse new messages for a target (429) while one that is due has waited for this long. 0: no
+        /// limit.
         backlog_age: Duration = reload "3d",
-        /// Limit on messages that are scheduled for later, for one target. 0: they count towards the limits of its backlog
-        /// instead. Empty: 1,000,000, but 0 in a cluster that was founded before version 0.5.
+        /// Limit on messages that are scheduled for later, for one target. 0: they count towards the limits
+        /// of its backlog instead. Empty: 1,000,000, but 0 in a cluster that was founded before version 0.5.
         scheduled_limit: Option<u64> = reload "",
         /// Limit on their bytes, while they have a `scheduled_limit`. 0: no limit.
         scheduled_bytes: ByteSize = reload "2GiB",
-        /// Take no new messages when less disk space than this is free. With PostgreSQL, the node still takes them, but lets
-        /// other nodes lead.
+        /// Take no new messages when less disk space than this is free. With PostgreSQL, the node still takes
+        /// them, but lets other nodes lead.
         min_free_disk: ByteSize = reload "256MiB",
         /// The same as a percentage of the disk, 0 to 99. Lower it for a large or shared disk.
         min_free_percent: u8 = reload "5",
@@ -231,32 +243,34 @@ settings! {
 
     /// PostgreSQL as the message store. Every node takes and delivers messages, without a leader.
     postgres: Postgres {
-        /// `postgres://user:password@host:5432/database`, version 13 or newer. The hub makes its tables itself. Empty:
-        /// the nodes keep the messages themselves.
+        /// `postgres://user:password@host:5432/database`, version 13 or newer. The hub makes its tables
+        /// itself. Empty: the nodes keep the messages themselves.
         url: Option<Secret> = "" as "DATABASE_URL",
         /// Connection limit of one node.
         connections: u32 = "20",
-        /// The id of a database that this node may continue with although its messages were in another one. A node that
-        /// finds another database, or an emptied one, refuses to start and names this id. It also allows a former primary, so
-        /// remove it afterwards.
+        /// The id of a database that this node may continue with although its messages were in another one. A
+        /// node that finds another database, or an emptied one, refuses to start and names this id. It also
+        /// allows a former primary, so remove it afterwards.
         accept_database: Option<Uuid> = "",
     }
 
-    /// RabbitMQ as the delivery queue in front of PostgreSQL. The messages stay in the database; the broker carries their
-    /// ids.
+    /// RabbitMQ as the delivery queue in front of PostgreSQL. The messages stay in the database; the broker
+    /// carries their ids.
     rabbitmq: RabbitMq {
-        /// `amqp://user:password@host:5672/vhost` (`amqps://` for TLS). Empty: the database is the queue as well.
+        /// `amqp://user:password@host:5672/vhost` (`amqps://` for TLS). Empty: the database is the queue as
+        /// well.
         url: Option<Secret> = "" as "RABBITMQ_URL",
-        /// Certificate authorities (PEM) that may have signed an `amqps` server's certificate, besides the public ones.
+        /// Certificate authorities (PEM) that may have signed an `amqps` server's certificate, besides the
+        /// public ones.
         ca_file: Option<PathBuf> = "",
         /// First part of the queue names: 1 to 64 of a-z, A-Z, 0-9, `_` and `-`.
         queue_prefix: Prefix = "message-hub" as "QUEUE_PREFIX",
     }
 
-    /// How fast senders may send, over the whole cluster. With Redis the nodes count together. Without it, each node
-    /// allows its share: the limit divided by the number of live nodes. Every valid and permitted message counts, also
-    /// within a batch, and so does a repeat under the same Idempotency-Key. Messages that a limit refuses (429) do not
-    /// count.
+    /// How fast senders may send, over the whole cluster. With Redis the nodes count together. Without it,
+    /// each node allows its share: the limit divided by the number of live nodes. Every valid and permitted
+    /// message counts, also within a batch, and so does a repeat under the same Idempotency-Key. Messages
+    /// that a limit refuses (429) do not count.
     limits: Limits {
         /// Messages a second from each caller (a token's `sub`) to all targets together. 0: no limit.
         caller_per_second: u32 = reload "0",
@@ -268,8 +282,8 @@ settings! {
         target_burst: u32 = reload "0",
     }
 
-    /// Redis, which the nodes share besides their store. It counts rates, and caches finished messages for a minute after a
-    /// request for them. If it is emptied or lost, no outcome changes.
+    /// Redis, which the nodes share besides their store. It counts rates, and caches finished messages for a
+    /// minute after a request for them. If it is emptied or lost, no outcome changes.
     redis: Redis {
         /// `redis://USER:PASSWORD@HOST:6379/DATABASE`, or `rediss://` for TLS. Empty: none.
         url: Option<Secret> = "" as "REDIS_URL",
@@ -277,13 +291,13 @@ settings! {
         prefix: String = "message-hub",
         /// How long a request waits for Redis. After that the node decides by itself for a while.
         timeout: Duration = "100ms",
-        /// Certificate authorities (PEM) that may have signed a `rediss` server's certificate, instead of the public
-        /// ones.
+        /// Certificate authorities (PEM) that may have signed a `rediss` server's certificate, instead of the
+        /// public ones.
         ca_file: Option<PathBuf> = "",
     }
 
-    /// When the circuit breaker of a service opens, unless the service has settings of its own. Give all nodes the same
-    /// values: the leader's apply.
+    /// When the circuit breaker of a service opens, unless the service has settings of its own. Give all
+    /// nodes the same values: the leader's apply.
     breakers: Breakers {
         /// How long a breaker stays open the first time, in whole seconds: 1s to 1h.
         timeout: Duration = reload "60s" as "CIRCUIT_BREAKER_TIMEOUT",
@@ -293,8 +307,8 @@ settings! {
 
     /// Transactions across services.
     transactions: Transactions {
-        /// How long a transaction may stay open if it sets no time of its own, in whole seconds: 1s to 1d. Then it is
-        /// rolled back.
+        /// How long a transaction may stay open if it sets no time of its own, in whole seconds: 1s to 1d.
+        /// Then it is rolled back.
         timeout: Duration = reload "60s" as "TRANSACTION_TIMEOUT",
         /// Limit on open transactions in the whole cluster. Others get 429.
         max_open: u64 = reload "10000",
@@ -304,23 +318,24 @@ settings! {
     delivery: Delivery {
         /// Retries after the first attempt, 0 to 100, unless the message or its service says otherwise.
         max_retries: u8 = reload "12" as "MAX_RETRIES",
-        /// Limit on deliveries at a time on one node. No service gets more than three quarters. Empty: 14,000, or fewer if the
-        /// system allows few open files.
+        /// Limit on deliveries at a time on one node. No service gets more than three quarters. Empty:
+        /// 14,000, or fewer if the system allows few open files.
         slots: Option<u32> = reload "",
-        /// Limit on content and metadata of these deliveries; at least 4MiB. No service gets more than three quarters.
+        /// Limit on content and metadata of these deliveries; at least 4MiB. No service gets more than three
+        /// quarters.
         max_bytes: ByteSize = reload "64MiB",
-        /// The `max_concurrency` of a registration that names none, 1 to 10,000. Empty: 10,000, or 200 in a cluster that was
-        /// founded before version 0.5.
+        /// The `max_concurrency` of a registration that names none, 1 to 10,000. Empty: 10,000, or 200 in a
+        /// cluster that was founded before version 0.5.
         default_max_concurrency: Option<u16> = reload "",
         /// A connection to a target must be up within this time.
         connect_timeout: Duration = reload "5s",
         /// Limit on health checks at once per node.
         health_checks: usize = reload "64",
-        /// Certificate authorities (PEM) that may have signed the certificates of `https` targets and of `JWKS_URL`,
-        /// besides the public ones.
+        /// Certificate authorities (PEM) that may have signed the certificates of `https` targets and of
+        /// `JWKS_URL`, besides the public ones.
         ca_file: Option<PathBuf> = "",
-        /// A client certificate with its chain (PEM), for the `https` targets that ask for one. The node reads it again for
-        /// each new connection to them.
+        /// A client certificate with its chain (PEM), for the `https` targets that ask for one. The node
+        /// reads it again for each new connection to them.
         cert_file: Option<PathBuf> = "",
         /// Its key (PEM), without a password.
         key_file: Option<PathBuf> = "",
@@ -351,25 +366,25 @@ settings! {
         level: LogLevel = reload "info" as "LOG_LEVEL",
         /// `text`, `json`, or `auto`: text on a terminal, JSON elsewhere.
         format: LogFormat = "auto",
-        /// Log every request except probes and metrics. Otherwise only refused and failed requests are logged, and the
-        /// rest at `debug`: a busy node answers ten thousand a second.
+        /// Log every request except probes and metrics. Otherwise only refused and failed requests are
+        /// logged, and the rest at `debug`: a busy node answers ten thousand a second.
         requests: bool = reload "false" as "LOG_REQUESTS",
     }
 
-    /// Spans of accepted messages, deliveries and calls of participants, for an OpenTelemetry collector. Give all nodes
-    /// the same values.
+    /// Spans of accepted messages, deliveries and calls of participants, for an OpenTelemetry collector. Give
+    /// all nodes the same values.
     tracing: Tracing {
         /// The collector, such as http://collector:4317. Empty: record nothing.
         endpoint: Option<String> = "" as "OTEL_EXPORTER_OTLP_ENDPOINT",
         /// The whole URL for spans, if it cannot be derived from `endpoint`.
         traces_endpoint: Option<String> = "" as "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
-        /// `grpc` or `http/protobuf`. Empty: `http/protobuf` if the port is 4318, or the URL has a path and another port than
-        /// 4317; else `grpc`.
+        /// `grpc` or `http/protobuf`. Empty: `http/protobuf` if the port is 4318, or the URL has a path and
+        /// another port than 4317; else `grpc`.
         protocol: Option<String> = "" as "OTEL_EXPORTER_OTLP_PROTOCOL",
         /// Headers for the collector: `name=value,...`, values percent-encoded.
         headers: Option<Secret> = "" as "OTEL_EXPORTER_OTLP_HEADERS",
-        /// Certificate authorities (PEM) that may have signed an `https` collector's certificate, besides the public
-        /// ones.
+        /// Certificate authorities (PEM) that may have signed an `https` collector's certificate, besides the
+        /// public ones.
         ca_file: Option<PathBuf> = "" as "OTEL_EXPORTER_OTLP_CERTIFICATE",
         /// Overrides `protocol`.
         traces_protocol: Option<String> = "" as "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL",
@@ -385,8 +400,9 @@ settings! {
         service_name: Option<String> = "" as "OTEL_SERVICE_NAME",
         /// Further attributes of their origin: `name=value,...`, values percent-encoded.
         resource_attributes: Option<String> = "" as "OTEL_RESOURCE_ATTRIBUTES",
-        /// Which traces are recorded: `always_on`, `always_off` or `traceidratio`, or with `parentbased_` before it, which
-        /// follows the sender's decision if there is one. `parentbased_always_on` when empty.
+        /// Which traces are recorded: `always_on`, `always_off` or `traceidratio`, or with `parentbased_`
+        /// before it, which follows the sender's decision if there is one. `parentbased_always_on` when
+        /// empty.
         sampler: Option<String> = "" as "OTEL_TRACES_SAMPLER",
         /// The share of traces, 0 to 1, for `traceidratio` and `parentbased_traceidratio`.
         sampler_arg: Option<String> = "" as "OTEL_TRACES_SAMPLER_ARG",

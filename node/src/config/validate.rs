@@ -55,7 +55,8 @@ struct Validator<'a> {
     problems: &'a mut Vec<Problem>,
     /// What does not keep the node from running.
     warnings: &'a mut Vec<Problem>,
-    /// The settings whose values could not be read. The configuration has their defaults, which say nothing about what was meant.
+    /// The settings whose values could not be read. The configuration has their defaults, which say nothing
+    /// about what was meant.
     unparsed: BTreeSet<String>,
 }
 
@@ -72,7 +73,8 @@ impl Validator<'_> {
         self.require_with(&[], holds, path, detail);
     }
 
-    /// As [`Self::require`], for a rule that depends on `others`, too: it can be checked only if those were read.
+    /// As [`Self::require`], for a rule that depends on `others`, too: it can be checked only if those were
+    /// read.
     fn require_with(&mut self, others: &[&str], holds: bool, path: &str, detail: &str) {
         if !holds && self.all_parsed(&[path]) && self.all_parsed(others) {
             self.problems.push(Problem::new(path, self.source(path), detail));
@@ -114,8 +116,8 @@ impl Validator<'_> {
     }
 }
 
-/// Adds a problem for every value that is out of range or conflicts with another, and a warning for those that may fail later.
-/// `problems` already names the settings that could not be read.
+/// Adds a problem for every value that is out of range or conflicts with another, and a warning for those
+/// that may fail later. `problems` already names the settings that could not be read.
 pub(super) fn validate(
     config: &Config,
     values: &Values,

@@ -114,7 +114,8 @@ macro_rules! integer_setting {
         impl Setting for $type {
             const FORM: ValueKind = ValueKind::Number;
             fn parse(raw: &Raw) -> Result<Self, String> {
-                // What does not fit the type does not fit the setting's range either, whose check names the true limit.
+                // What does not fit the type does not fit the setting's range either, whose check names the
+                // true limit.
                 Ok(number(raw)?.try_into().unwrap_or(<$type>::MAX))
             }
         }

@@ -1,5 +1,5 @@
-//! Values as editors, spreadsheets, shells, Docker and Windows leave them: each must give the same result as the clean value,
-//! or a message that names the cause.
+//! Values as editors, spreadsheets, shells, Docker and Windows leave them: each must give the same result as
+//! the clean value, or a message that names the cause.
 
 use std::io::Write as _;
 

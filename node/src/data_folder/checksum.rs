@@ -1,4 +1,5 @@
-//! The checksum of the identity. It has its own file because the released format of the identity has no field for it.
+//! The checksum of the identity. It has its own file because the released format of the identity has no field
+//! for it.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,8 +14,8 @@ use super::owner::chown_to_folder_owner;
 
 pub(super) const FILE: &str = "identity.sum";
 
-/// By how much the checksum is newer than an identity that was written within the same clock tick. An earlier version that
-/// rewrites the identity does so many ticks later.
+/// By how much the checksum is newer than an identity that was written within the same clock tick. An earlier
+/// version that rewrites the identity does so many ticks later.
 const MTIME_MARGIN: Duration = Duration::from_micros(1);
 
 fn digest(identity: &[u8]) -> String {
@@ -60,8 +61,8 @@ fn is_current(folder: &Path) -> io::Result<bool> {
     Ok(identity.exists() && seal.exists() && modified(&seal)? > modified(&identity)?)
 }
 
-/// Whether the identity is damaged. An identity newer than its checksum is accepted: it was written by an earlier version, or by
-/// hand.
+/// Whether the identity is damaged. An identity newer than its checksum is accepted: it was written by an
+/// earlier version, or by hand.
 pub(super) fn is_corrupt(folder: &Path) -> io::Result<bool> {
     Ok(is_current(folder)?
         && fs::read(folder.join(FILE))? != digest(&fs::read(folder.join(IDENTITY_FILE))?).as_bytes())

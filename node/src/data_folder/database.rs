@@ -1,4 +1,5 @@
-//! Which database holds this node's messages: another one, or an emptied one, is noticed when the node starts.
+//! Which database holds this node's messages: another one, or an emptied one, is noticed when the node
+//! starts.
 
 use std::path::{Path, PathBuf};
 
@@ -35,11 +36,12 @@ impl DatabasePin {
         Self { folder: folder.to_owned(), moved }
     }
 
-    /// Compares a database, and the copy in it, with the one that held the messages so far. The first one is remembered, and so
-    /// is another one that the operator `accepted`. Blocks.
+    /// Compares a database, and the copy in it, with the one that held the messages so far. The first one is
+    /// remembered, and so is another one that the operator `accepted`. Blocks.
     ///
     /// # Errors
-    /// It is another database (`HUB-2036`), or lacks the messages that were copied (`HUB-2022`), or the disk fails.
+    /// It is another database (`HUB-2036`), or lacks the messages that were copied (`HUB-2022`), or the disk
+    /// fails.
     pub fn check(&self, found: Uuid, copy: Option<Origin>, accepted: Option<Uuid>) -> Result<(), CodedError> {
         let record = read_json::<DatabaseRecord>(&self.folder.join(FILE))?;
         let without_copy = self.moved.is_some() && copy != self.moved;

@@ -54,7 +54,8 @@ pub struct Endpoints {
 }
 
 impl Endpoints {
-    /// What the node in this folder has published; `None` if that cannot be read. A killed node leaves it behind.
+    /// What the node in this folder has published; `None` if that cannot be read. A killed node leaves it
+    /// behind.
     #[must_use]
     pub fn read(folder: &Path) -> Option<Self> {
         read_json(&folder.join(ENDPOINTS_FILE)).ok()?
@@ -73,7 +74,8 @@ impl DataFolder {
     /// Creates the folder if necessary, locks it for this process, and reads its identity.
     ///
     /// # Errors
-    /// In use (`HUB-2005`), not writable (`HUB-2015`), full (`HUB-2007`), damaged (`HUB-2006`), of a newer version (`HUB-2012`).
+    /// In use (`HUB-2005`), not writable (`HUB-2015`), full (`HUB-2007`), damaged (`HUB-2006`), of a newer
+    /// version (`HUB-2012`).
     pub fn open(path: &Path) -> Result<Self, CodedError> {
         let failed = |what: &str, error: io::Error| {
             CodedError::new(Code::of_io(&error), format!("{what} {}", path.display())).with_source(error)
@@ -231,7 +233,8 @@ impl DataFolder {
         filled("control") || filled("messages")
     }
 
-    /// Writes and syncs a small file, so that a full or read-only disk is detected before the node promises anything.
+    /// Writes and syncs a small file, so that a full or read-only disk is detected before the node promises
+    /// anything.
     fn check_writable(&self) -> Result<(), CodedError> {
         let path = self.path.join(".probe");
         let outcome = write_synced(&path, &[0; 4096]);
@@ -335,8 +338,8 @@ fn is_hub_entry(name: &str) -> bool {
         || file.starts_with(KEY_SET_PREFIX)
 }
 
-/// One entry of the folder, if it is not empty: if a node owns it, its identity. The root of an empty volume counts as empty, and
-/// so does a folder that does not exist.
+/// One entry of the folder, if it is not empty: if a node owns it, its identity. The root of an empty volume
+/// counts as empty, and so does a folder that does not exist.
 ///
 /// # Errors
 /// It cannot be read.
@@ -357,7 +360,8 @@ pub fn first_entry(path: &Path) -> io::Result<Option<OsString>> {
     Ok(None)
 }
 
-/// Checks that a data folder that does not exist yet can be created. Returns the folder in which it would be created.
+/// Checks that a data folder that does not exist yet can be created. Returns the folder in which it would be
+/// created.
 ///
 /// # Errors
 /// The folder above cannot be written, or is not a folder.

@@ -1,4 +1,5 @@
-//! Who owns the files of a data folder. A command that was run as root may leave some that the node cannot open.
+//! Who owns the files of a data folder. A command that was run as root may leave some that the node cannot
+//! open.
 
 use std::fs::{self, File, Metadata};
 use std::io;
@@ -10,7 +11,8 @@ use super::is_hub_entry;
 /// The permissions that a user needs: to read and write, through the group or as anyone.
 const READ_WRITE_MODES: [u32; 2] = [0o060, 0o006];
 
-/// The user that runs the node of this folder: the user of this process or, if that is root, the owner of the folder.
+/// The user that runs the node of this folder: the user of this process or, if that is root, the owner of the
+/// folder.
 ///
 /// # Errors
 /// The folder cannot be read.

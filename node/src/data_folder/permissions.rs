@@ -9,14 +9,14 @@ use super::is_hub_entry;
 /// The permission bits of other users.
 const OTHERS_MODE_MASK: u32 = 0o077;
 
-/// From now on, only the user of this process can access the files that it creates. The database and the logs create their
-/// own files, so setting a mode for each file would not cover them all.
+/// From now on, only the user of this process can access the files that it creates. The database and the logs
+/// create their own files, so setting a mode for each file would not cover them all.
 pub(super) fn set_private_umask() {
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
 }
 
-/// Removes the access that earlier versions left to other users. The folder itself may be a volume that is managed
-/// elsewhere, or contain other data. In that case, the hub must not change its mode.
+/// Removes the access that earlier versions left to other users. The folder itself may be a volume that is
+/// managed elsewhere, or contain other data. In that case, the hub must not change its mode.
 pub(super) fn restrict(folder: &Path) -> io::Result<()> {
     let mut all_ours = true;
     for entry in fs::read_dir(folder)? {

@@ -1,4 +1,5 @@
-//! A node without a cluster promises, only once, which founder it waits for, so that no second founder can count on it.
+//! A node without a cluster promises, only once, which founder it waits for, so that no second founder can
+//! count on it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,7 +32,8 @@ impl PromiseStore {
         Self { folder: folder.to_owned(), lock: Arc::default() }
     }
 
-    /// Durably promises to wait for this founder. Returns `false` if another founder already has the promise. Blocks.
+    /// Durably promises to wait for this founder. Returns `false` if another founder already has the promise.
+    /// Blocks.
     ///
     /// # Errors
     /// The disk fails.

@@ -1,5 +1,5 @@
-//! The successor of a node whose data its cluster can no longer use. The old data is set aside only once the cluster has
-//! admitted the successor; if the process dies at any point, the next start continues from there.
+//! The successor of a node whose data its cluster can no longer use. The old data is set aside only once the
+//! cluster has admitted the successor; if the process dies at any point, the next start continues from there.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -57,7 +57,8 @@ impl Successor {
         self.cluster.is_none_or(|own| own == cluster)
     }
 
-    /// Hands the folder over to the successor, which the cluster has admitted. Returns where the old data is now.
+    /// Hands the folder over to the successor, which the cluster has admitted. Returns where the old data is
+    /// now.
     ///
     /// # Errors
     /// The disk fails. The next start continues.
@@ -69,7 +70,8 @@ impl Successor {
     }
 }
 
-/// Completes a take-over that a crash interrupted: the old data is set aside, but the admitted successor has no folder yet.
+/// Completes a take-over that a crash interrupted: the old data is set aside, but the admitted successor has
+/// no folder yet.
 pub(super) fn finish_take_over(path: &Path) -> Result<(), CodedError> {
     let begun: Option<Identity> = read_json(&path.join(FILE))?;
     if path.join(IDENTITY_FILE).exists() || begun.is_none_or(|identity| identity.node.is_none()) {

@@ -1,5 +1,6 @@
-//! The state of the message database. The start brings the database up to date, and waits while it does not answer. From then
-//! on, the node polls it for `/readyz`. If no other node has confirmed this node's clock, the database's clock can.
+//! The state of the message database. The start brings the database up to date, and waits while it does not
+//! answer. From then on, the node polls it for `/readyz`. If no other node has confirmed this node's clock,
+//! the database's clock can.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -116,7 +117,8 @@ impl Database {
     /// Brings the database up to date, if one is configured and answers at once.
     ///
     /// # Errors
-    /// The database permanently rejects this hub, with a code. If it does not answer, [`Self::monitor`] waits for it.
+    /// The database permanently rejects this hub, with a code. If it does not answer, [`Self::monitor`] waits
+    /// for it.
     pub(crate) async fn connect(
         context: &NodeContext,
         folder: &DataFolder,
@@ -160,8 +162,8 @@ impl Database {
         move || status.borrow().check()
     }
 
-    /// Brings the database up to date as soon as it answers, then checks whether it still does. Runs until the database
-    /// permanently rejects this hub.
+    /// Brings the database up to date as soon as it answers, then checks whether it still does. Runs until
+    /// the database permanently rejects this hub.
     pub(crate) async fn monitor(mut self, store: Store) -> Result<(), CodedError> {
         let version = match self.version.take() {
             Some(version) => version,
@@ -178,7 +180,8 @@ impl Database {
         }
     }
 
-    /// Marks a prepared database as available, if it holds the messages of this node. Returns the server's version.
+    /// Marks a prepared database as available, if it holds the messages of this node. Returns the server's
+    /// version.
     fn accept(&self, prepared: PreparedDatabase) -> Result<String, CodedError> {
         self.binding.check(&prepared)?;
         // The first id found is kept.

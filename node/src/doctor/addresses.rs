@@ -10,8 +10,8 @@ const PART: &str = "own address";
 /// How long the names may take to resolve.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Checks that the addresses that this node gives to others resolve, and that the nodes that form a cluster include this one.
-/// `bootstraps`: whether it has no cluster yet.
+/// Checks that the addresses that this node gives to others resolve, and that the nodes that form a cluster
+/// include this one. `bootstraps`: whether it has no cluster yet.
 pub(super) async fn diagnose(config: &Config, bootstraps: bool) -> Vec<Finding> {
     let addrs = match advertised(config, config.rest.listen, config.raft.listen).await {
         Ok(addrs) => addrs,

@@ -20,8 +20,8 @@ use crate::telemetry::disk_space;
 const FOLDER: &str = "data folder";
 const PORTS: &str = "ports";
 
-/// Checks all of them for this configuration. Returns the findings, and whether the node has yet to find a cluster. The ports
-/// of a running node are not checked.
+/// Checks all of them for this configuration. Returns the findings, and whether the node has yet to find a
+/// cluster. The ports of a running node are not checked.
 pub(super) fn diagnose(config: &Config) -> (Vec<Finding>, bool) {
     let path = &config.node.data;
     let (state, place) = if path.exists() {
@@ -124,7 +124,8 @@ fn check_ports(config: &Config) -> Vec<Finding> {
     refused
 }
 
-/// A line if the port is taken. If a node has it, that node uses another data folder: perhaps the one to examine.
+/// A line if the port is taken. If a node has it, that node uses another data folder: perhaps the one to
+/// examine.
 fn check_port(setting: &str, address: SocketAddr) -> Option<Finding> {
     let taken = address::check_bindable(setting, address).err()?;
     if !is_a_node(address) {

@@ -1,5 +1,5 @@
-//! Remembers what an earlier, shorter `messages.retention` has deleted. Raising the setting brings no history back, and neither
-//! store records what its retention has taken.
+//! Remembers what an earlier, shorter `messages.retention` has deleted. Raising the setting brings no history
+//! back, and neither store records what its retention has taken.
 
 use std::io::ErrorKind;
 use std::path::Path;

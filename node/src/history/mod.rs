@@ -1,5 +1,6 @@
-//! Keeps the built-in store within its disk. Every node measures its store, and the leader of the messages deletes the oldest
-//! history. [`hub_core::history`] has the rules. Every node compacts its store after an erasure.
+//! Keeps the built-in store within its disk. Every node measures its store, and the leader of the messages
+//! deletes the oldest history. [`hub_core::history`] has the rules. Every node compacts its store after an
+//! erasure.
 
 mod compaction;
 mod horizon;

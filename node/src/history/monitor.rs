@@ -94,7 +94,8 @@ impl StoreMonitor {
     }
 
     fn volume(&self) -> io::Result<Volume> {
-        // A large file may be deleted meanwhile. In this order it counts twice for a moment, which deletes no history.
+        // A large file may be deleted meanwhile. In this order it counts twice for a moment, which deletes no
+        // history.
         let own_files = folder_size(&self.folder)?;
         let (free, size) = disk_space(&self.folder)?;
 

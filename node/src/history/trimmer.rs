@@ -1,7 +1,8 @@
-//! On the leader of the messages: deletes the oldest history while the store is above its limit, and puts the retention of keys
-//! into the log.
+//! On the leader of the messages: deletes the oldest history while the store is above its limit, and puts the
+//! retention of keys into the log.
 //!
-//! What a running job reads is spared, so the store may stay above its limit. It goes only if the disk needs the room for new messages.
+//! What a running job reads is spared, so the store may stay above its limit. It goes only if the disk needs
+//! the room for new messages.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -111,8 +112,8 @@ impl HistoryTrimmer {
             return Ok(batch.has_more);
         }
 
-        // The control state names a message before the store has it. So a state that is newer than the batch knows all that are
-        // still needed.
+        // The control state names a message before the store has it. So a state that is newer than the batch
+        // knows all that are still needed.
         let barrier = self.control.read_barrier(self.deadline()).await;
         barrier.map_err(|error| StoreError::Unavailable { reason: error.to_string(), retryable: true })?;
         let state = self.state.borrow().clone();

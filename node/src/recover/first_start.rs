@@ -1,5 +1,5 @@
-//! The first start after a recovery removes the nodes that were left behind from the cluster, pauses transactions, and makes the
-//! open sagas stuck.
+//! The first start after a recovery removes the nodes that were left behind from the cluster, pauses
+//! transactions, and makes the open sagas stuck.
 
 use std::time::{Duration, Instant};
 
@@ -84,8 +84,8 @@ pub(crate) async fn finish(
     Ok(identity)
 }
 
-/// Raises old formats ahead of the [usual time](crate::watchers::raise), because those before 0.4 cannot record
-/// the recovery. This node is the only member by now, so only its own recorded version is in the way.
+/// Raises old formats ahead of the [usual time](crate::watchers::raise), because those before 0.4 cannot
+/// record the recovery. This node is the only member by now, so only its own recorded version is in the way.
 async fn raise_formats(
     context: &NodeContext,
     groups: &Groups,
@@ -112,9 +112,9 @@ async fn raise_formats(
     Ok(())
 }
 
-/// Pauses transactions, even if none is open here: the lost nodes may have known others, whose participants still hold locks.
-/// Once the participants run, an operator resumes transactions. The hub then asks the participants of the open ones whether they
-/// know a decision that was lost.
+/// Pauses transactions, even if none is open here: the lost nodes may have known others, whose participants
+/// still hold locks. Once the participants run, an operator resumes transactions. The hub then asks the
+/// participants of the open ones whether they know a decision that was lost.
 async fn pause_transactions(
     context: &NodeContext,
     groups: &Groups,

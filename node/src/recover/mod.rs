@@ -1,4 +1,5 @@
-//! `cluster recover`: turns the survivor of a lost majority, or of damage, into a cluster of one. No node may run meanwhile.
+//! `cluster recover`: turns the survivor of a lost majority, or of damage, into a cluster of one. No node may
+//! run meanwhile.
 
 pub(crate) mod first_start;
 
@@ -59,8 +60,8 @@ pub enum GroupOutcome {
     },
 }
 
-/// Examines the folder and, if requested, makes its node the only one of a cluster of a new generation. If interrupted, it
-/// must be run again: until then, the folder does not start.
+/// Examines the folder and, if requested, makes its node the only one of a cluster of a new generation. If
+/// interrupted, it must be run again: until then, the folder does not start.
 ///
 /// # Errors
 /// The folder is in use, belongs to no cluster, another voter answers, or the disk fails.
@@ -107,8 +108,8 @@ pub async fn recover(data: &Path, now: Timestamp, action: Action) -> Result<Reco
     Ok(report)
 }
 
-/// A voter that answers may be part of a majority that still works, or may be recovered separately. Two clusters would then
-/// share one identity, and one would end the other when they meet.
+/// A voter that answers may be part of a majority that still works, or may be recovered separately. Two
+/// clusters would then share one identity, and one would end the other when they meet.
 async fn ensure_no_voter_responds(report: &RecoveryReport) -> Result<(), CodedError> {
     let kept = report.groups.iter().filter_map(|(_, found)| match found {
         GroupOutcome::Recovered(log) => Some(&log.voters),
@@ -190,7 +191,8 @@ fn database_folder(folder: &DataFolder) -> PathBuf {
     folder.path().join(Group::Messages.as_str()).join("db")
 }
 
-/// The state of a group: the last log entry that it includes, and what has to be repaired in it. Changes nothing.
+/// The state of a group: the last log entry that it includes, and what has to be repaired in it. Changes
+/// nothing.
 async fn read_applied(folder: &DataFolder, group: Group) -> Result<StateHealth, CodedError> {
     match group {
         Group::Control => {

@@ -1,6 +1,6 @@
-//! Detects a founder that should have joined another cluster. A node that started empty while no other node could invite it
-//! founds its own cluster. When the cluster that expects it calls, the node accepts no more writes and reports why. It
-//! deletes nothing.
+//! Detects a founder that should have joined another cluster. A node that started empty while no other node
+//! could invite it founds its own cluster. When the cluster that expects it calls, the node accepts no more
+//! writes and reports why. It deletes nothing.
 
 use std::sync::Arc;
 
@@ -40,7 +40,8 @@ pub(crate) fn watch(
     context.tasks.spawn_once(TASK, |_| async move {
         while invitations.changed().await.is_ok() {
             let invitation = invitations.borrow_and_update().clone();
-            // If other nodes have joined this one, it is a cluster in its own right, at an address that was used before.
+            // If other nodes have joined this one, it is a cluster in its own right, at an address that was
+            // used before.
             let alone = control.status().voters == [me];
             let Some(invitation) = invitation.filter(|found| alone && value(&found.name) == name) else {
                 continue;

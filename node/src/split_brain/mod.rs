@@ -1,6 +1,6 @@
-//! Finds out why this node meets no other member of its cluster. It may have founded a cluster by mistake, and then be refused by
-//! the one that it is told to join. Or the others were restored from a backup, and are now a cluster without it. Or this
-//! node was restored, and nodes of the old cluster have come back.
+//! Finds out why this node meets no other member of its cluster. It may have founded a cluster by mistake,
+//! and then be refused by the one that it is told to join. Or the others were restored from a backup, and are
+//! now a cluster without it. Or this node was restored, and nodes of the old cluster have come back.
 
 pub(crate) mod fence;
 
@@ -32,7 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// Time limit for one probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Starts to look for foreign nodes. Returns the checks of the message store, with one more while there are any.
+/// Starts to look for foreign nodes. Returns the checks of the message store, with one more while there are
+/// any.
 pub(crate) fn watch(
     context: &NodeContext,
     transport: &Transport,
@@ -140,8 +141,8 @@ async fn find_foreign_nodes(
     join_all(probes).await.into_iter().flatten().collect()
 }
 
-/// `None` if the node belongs to this cluster, or to none yet, or if nothing answers at the address. A node that is paused or
-/// overloaded accepts the connection, but its silence is no refusal.
+/// `None` if the node belongs to this cluster, or to none yet, or if nothing answers at the address. A node
+/// that is paused or overloaded accepts the connection, but its silence is no refusal.
 async fn probe(joiner: &JoinClient, peer: &str, cluster: u128) -> Option<ForeignNode> {
     // The limit of the probe is never reached, since its error would look like a refusal.
     let response = tokio::time::timeout(PROBE_TIMEOUT, joiner.probe(peer, 2 * PROBE_TIMEOUT)).await.ok()?;
@@ -169,7 +170,8 @@ fn describe(foreign_nodes: &[(String, ForeignNode)]) -> String {
     found.join("; ")
 }
 
-/// The check of a node whose cluster was restored or recovered, unless that of a foreign node was restored later.
+/// The check of a node whose cluster was restored or recovered, unless that of a foreign node was restored
+/// later.
 fn restored_check(foreign_nodes: &[(String, ForeignNode)], generation: u64) -> Option<Check> {
     let is_later = |foreign_node: &ForeignNode| matches!(foreign_node, ForeignNode::OtherCluster(theirs) if *theirs > generation);
     if generation < 2

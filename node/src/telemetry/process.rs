@@ -48,7 +48,8 @@ pub fn register_files(
     registry.register(Box::new(CertificateCollector::new(&config, raft, rest)?))
 }
 
-/// Bytes over the network interfaces of this process's network namespace, read whenever metrics are collected.
+/// Bytes over the network interfaces of this process's network namespace, read whenever metrics are
+/// collected.
 struct NetworkCollector {
     received: IntGaugeVec,
     sent: IntGaugeVec,

@@ -1,6 +1,6 @@
-//! Tracks the free disk space: the other nodes are informed, and new messages are refused while a majority has no room for
-//! them. The logs give up the space that the disk lacks. A node whose messages are in a database needs room only for the
-//! cluster's log.
+//! Tracks the free disk space: the other nodes are informed, and new messages are refused while a majority
+//! has no room for them. The logs give up the space that the disk lacks. A node whose messages are in a
+//! database needs room only for the cluster's log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,8 +44,8 @@ pub(crate) fn watch_messages(
     });
 }
 
-/// Watches the disk of a node whose messages are in a database. It refuses no messages. If space is low, it lets other nodes
-/// lead; if hardly any is left, it stops writing its log.
+/// Watches the disk of a node whose messages are in a database. It refuses no messages. If space is low, it
+/// lets other nodes lead; if hardly any is left, it stops writing its log.
 pub(crate) fn watch_log(context: &NodeContext, transport: &Transport, folder: &DataFolder) {
     let current = transport.headroom().own();
     watch(context, transport.headroom(), folder, move |free, min_free| {

@@ -1,4 +1,5 @@
-//! Reports nodes that are too far away for the timeouts of `raft.profile`. Their only other sign is a cluster without a leader.
+//! Reports nodes that are too far away for the timeouts of `raft.profile`. Their only other sign is a cluster
+//! without a leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

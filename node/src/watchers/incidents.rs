@@ -1,5 +1,5 @@
-//! Logs [incidents](hub_core::control::Incident) of services. Only the leader does, so that each incident appears once in a
-//! cluster's logs.
+//! Logs [incidents](hub_core::control::Incident) of services. Only the leader does, so that each incident
+//! appears once in a cluster's logs.
 
 use std::time::Duration;
 

@@ -42,7 +42,8 @@ impl LeadershipWatcher {
             let watcher = self.clone();
             let groups = groups.clone();
             async move {
-                // With a hung disk, a hand-over waits until its timeout. The other group must not wait for that.
+                // With a hung disk, a hand-over waits until its timeout. The other group must not wait for
+                // that.
                 join_all(groups.iter().map(|group| watcher.watch(group))).await;
                 Ok(())
             }

@@ -1,6 +1,6 @@
 //! Raises formats that are too old to [serve](crate::serving) with, as soon as every member can read newer
-//! ones. The raise is one entry of the control log, and any node may propose it any number of times. So a node
-//! that dies here leaves nothing to repair.
+//! ones. The raise is one entry of the control log, and any node may propose it any number of times. So a
+//! node that dies here leaves nothing to repair.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Starts the workers that act on messages without calling a service: those for consumers, for callers that wait, and for topics,
-//! sagas and schedules.
+//! Starts the workers that act on messages without calling a service: those for consumers, for callers that
+//! wait, and for topics, sagas and schedules.
 
 use std::sync::Arc;
 

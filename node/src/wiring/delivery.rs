@@ -1,4 +1,5 @@
-//! Starts the workers that call services or look after their messages. Those that make calls share one outgoing client.
+//! Starts the workers that call services or look after their messages. Those that make calls share one
+//! outgoing client.
 
 use std::sync::Arc;
 

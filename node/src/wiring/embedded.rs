@@ -74,7 +74,8 @@ pub(crate) async fn open(
     let group =
         MessageGroup::open(options, machine, transport, Some(feed.clone()), &context.registry).await?;
     groups::watch_failure(context, Group::Messages, &group);
-    // The messages are often newer than the control state. If hub time were behind them, retries would not wait.
+    // The messages are often newer than the control state. If hub time were behind them, retries would not
+    // wait.
     context.clock.advance_to(reader.clock().await);
     split_syncs(context, group.clone());
     stop_if_damaged(context, reader.clone());
@@ -217,7 +218,8 @@ fn step_down_while_rebuilding(
     });
 }
 
-/// Stops the node as soon as its database turns out to be damaged. An idle node would otherwise stay ready until its next write.
+/// Stops the node as soon as its database turns out to be damaged. An idle node would otherwise stay ready
+/// until its next write.
 fn stop_if_damaged(context: &NodeContext, reader: sqlite::Reader) {
     context.tasks.spawn_once(watcher("message_database"), |_| async move {
         Err(CodedError::new(code::DAMAGED, reader.wait_for_damage().await).into())

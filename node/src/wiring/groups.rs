@@ -31,7 +31,8 @@ const fn task(name: &'static str, on_cancel: OnCancel) -> TaskKind {
     TaskKind { name, stage: Stage::Base, on_error: OnError::StopNode, on_cancel }
 }
 
-/// Opens the groups and the message store, and starts their tasks. `cleanup` ends the groups if the start fails.
+/// Opens the groups and the message store, and starts their tasks. `cleanup` ends the groups if the start
+/// fails.
 ///
 /// # Errors
 /// The data is damaged, the disk fails, or the database refuses this hub.

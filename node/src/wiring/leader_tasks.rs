@@ -1,5 +1,6 @@
-//! The tasks of the leader of `control`: it records what operators do to breakers, makes retries due when their service is back,
-//! carries out bulk jobs, and projects breakers and transactions for programs that query the database or Redis.
+//! The tasks of the leader of `control`: it records what operators do to breakers, makes retries due when
+//! their service is back, carries out bulk jobs, and projects breakers and transactions for programs that
+//! query the database or Redis.
 
 use std::sync::Arc;
 

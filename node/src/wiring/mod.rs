@@ -1,4 +1,5 @@
-//! Assembles the parts of a node: builds each from the settings and the ports of the others, and starts its tasks.
+//! Assembles the parts of a node: builds each from the settings and the ports of the others, and starts its
+//! tasks.
 
 mod api;
 mod cache;

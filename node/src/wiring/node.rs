@@ -96,7 +96,8 @@ impl Node {
         Self::start_with(HubClock::default(), settings).await
     }
 
-    /// Starts a node. When this returns, the node answers requests, and `/readyz` reports when it accepts traffic.
+    /// Starts a node. When this returns, the node answers requests, and `/readyz` reports when it accepts
+    /// traffic.
     ///
     /// # Errors
     /// Why it cannot start, with its code.
@@ -110,8 +111,8 @@ impl Node {
         started
     }
 
-    /// Starts the parts in order: addresses, identity, groups, clock, membership, and then everything that uses them. `cleanup`
-    /// gets a step for each part that would outlive a failed start.
+    /// Starts the parts in order: addresses, identity, groups, clock, membership, and then everything that
+    /// uses them. `cleanup` gets a step for each part that would outlive a failed start.
     async fn assemble(mut context: NodeContext, cleanup: &mut Cleanup) -> Result<Self, CodedError> {
         auth::check_token_key(&context.config)?;
         let admission = Admission::new(&context, auth::cluster_key(&context)?);
@@ -120,7 +121,8 @@ impl Node {
         let listeners = address::bind(&context.config).await?;
         let own_ports = listeners.ports();
         let (startup, startup_closed) = StartupServer::open(&context, &listeners)?;
-        // The cluster admits only nodes with the same database, so this node must know its own before it asks.
+        // The cluster admits only nodes with the same database, so this node must know its own before it
+        // asks.
         let database = Database::connect(&context, &folder).await?;
         let mut membership = admission.resolve_identity(&mut folder, &listeners, &startup).await?;
         let identity = membership.identity.clone();
@@ -220,9 +222,9 @@ impl Node {
         self.context.tasks.failed().await
     }
 
-    /// Stops the node within the drain limit: reports that it is not ready, waits briefly, ends its own work, hands over the
-    /// leaderships, closes the connections and ends the rest. Stops at once if `graceful` is unset, as after a failure, or if
-    /// the majority that the messages need is lost.
+    /// Stops the node within the drain limit: reports that it is not ready, waits briefly, ends its own work,
+    /// hands over the leaderships, closes the connections and ends the rest. Stops at once if `graceful` is
+    /// unset, as after a failure, or if the majority that the messages need is lost.
     pub async fn stop(self, graceful: bool) {
         self.cluster.mark_stopping();
         self.shutdown_notice.announce();
@@ -319,7 +321,8 @@ async fn wait_for_own_admission(mut state: watch::Receiver<State>, node: NodeId)
     let _closed = state.wait_for(|state| state.last_node >= node).await;
 }
 
-/// A node that was down during a failover knows only markers that the old primary has, too. Without a quorum, it serves anyway.
+/// A node that was down during a failover knows only markers that the old primary has, too. Without a quorum,
+/// it serves anyway.
 async fn wait_for_newest_marker(context: &NodeContext, groups: &Groups) {
     if groups.state.borrow().database.marker.is_none() {
         return;
@@ -348,9 +351,10 @@ fn stop_if_removed(context: &NodeContext, transport: &Transport) {
     });
 }
 
-/// Sets hub time before the node serves anything. A node whose wall clock is wrong uses the median of the others. The logs must be
-/// open: they name the other nodes, and their time shows which of two clocks is slow. No node waits here for a better clock, because
-/// the others may need its vote; a node that is alone waits later ([`wait_for_date`]).
+/// Sets hub time before the node serves anything. A node whose wall clock is wrong uses the median of the
+/// others. The logs must be open: they name the other nodes, and their time shows which of two clocks is
+/// slow. No node waits here for a better clock, because the others may need its vote; a node that is alone
+/// waits later ([`wait_for_date`]).
 async fn set_clock(context: &NodeContext, me: NodeId, peers: &Peers) {
     let mut samples = peers.sample_all_clocks(CLOCK_SAMPLE_TIMEOUT).await;
     let wall = context.clock.wall();
@@ -407,7 +411,8 @@ fn control_port(
         store_status: groups.messages.store_status.clone(),
         claimed: fenced,
     }));
-    // The port holds the groups, and these hold the transport: a strong reference would keep all of them alive.
+    // The port holds the groups, and these hold the transport: a strong reference would keep all of them
+    // alive.
     let weak_port = Arc::downgrade(&port);
     transport.set_troubles_source(Arc::new(move || {
         weak_port.upgrade().map(|port| port.readiness().troubles()).unwrap_or_default()
@@ -461,7 +466,8 @@ fn start_clock_sync(
     Ok(())
 }
 
-/// Starts the tasks that react to changes of the control state. Some of them run only on the leader of the control group.
+/// Starts the tasks that react to changes of the control state. Some of them run only on the leader of the
+/// control group.
 fn start_state_watchers(
     context: &NodeContext,
     transport: &Transport,
@@ -499,7 +505,8 @@ fn targets(context: &NodeContext, own_ports: OwnPorts, groups: &Groups) -> Targe
     targets
 }
 
-/// Starts the workers that call services, exports their metrics, and answers other nodes' questions about services.
+/// Starts the workers that call services, exports their metrics, and answers other nodes' questions about
+/// services.
 fn start_delivery(
     context: &NodeContext,
     transport: &Transport,

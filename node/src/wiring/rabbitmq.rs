@@ -36,7 +36,8 @@ pub(super) async fn open(
 ) -> Result<Option<Broker>, CodedError> {
     let Some(options) = options(&context.config)? else { return Ok(None) };
 
-    // At the first start, a refusal is a mistake in the settings. Later, it must not keep a working node down.
+    // At the first start, a refusal is a mistake in the settings. Later, it must not keep a working node
+    // down.
     let is_first_start = !state.borrow().members.contains_key(&node);
     match check_broker(context, options.clone(), state).await {
         Err(error) if error.is_permanent() && is_first_start => return Err(coded_error(error)),
@@ -72,9 +73,9 @@ fn pushed_services(state: &State) -> Vec<ServiceName> {
         .collect()
 }
 
-/// Checks that the user has the rights, and that the queues of all known services can be declared. Each call has its own
-/// deadline, and the first that times out ends the check: however many queues there are, a wrong one is found while the
-/// broker answers.
+/// Checks that the user has the rights, and that the queues of all known services can be declared. Each call
+/// has its own deadline, and the first that times out ends the check: however many queues there are, a wrong
+/// one is found while the broker answers.
 async fn check_broker(
     context: &NodeContext,
     options: Options,

@@ -1,4 +1,5 @@
-//! The workers of transactions: the driver, which works while this node leads, and the reports to waiting clients.
+//! The workers of transactions: the driver, which works while this node leads, and the reports to waiting
+//! clients.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The delivery queue of a node that an operator may drain: while it drains, its dispatcher is stopped. (If a group stores
-//! the messages, a draining node hands over the leadership, which stops the dispatcher.)
+//! The delivery queue of a node that an operator may drain: while it drains, its dispatcher is stopped. (If a
+//! group stores the messages, a draining node hands over the leadership, which stops the dispatcher.)
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -68,8 +68,9 @@ impl MemberUrls {
 /// Where a node takes messages, below its URL for clients.
 const MESSAGES_PATH: &str = "/api/v1/messages";
 
-/// Whether a path leads to the node whose URL for clients has the path `own`. Behind a load balancer, any path outside `own` may
-/// lead to another service. If `own` is empty, any path may, except the one where the node takes messages.
+/// Whether a path leads to the node whose URL for clients has the path `own`. Behind a load balancer, any
+/// path outside `own` may lead to another service. If `own` is empty, any path may, except the one where the
+/// node takes messages.
 fn leads_to_node(path: &str, own: &str) -> bool {
     path.strip_prefix(own).is_some_and(|rest| {
         rest.is_empty() || rest == MESSAGES_PATH || (!own.is_empty() && rest.starts_with('/'))
@@ -77,8 +78,8 @@ fn leads_to_node(path: &str, own: &str) -> bool {
 }
 
 impl TargetPolicy {
-    /// Creates the policy. `allowed` is as configured (empty: everything except loopback); `own_ports` are this node's, those
-    /// of the other nodes are in the control state.
+    /// Creates the policy. `allowed` is as configured (empty: everything except loopback); `own_ports` are
+    /// this node's, those of the other nodes are in the control state.
     #[must_use]
     pub fn new(
         allowed: Reloadable<Vec<IpNet>>,
@@ -114,8 +115,8 @@ impl TargetPolicy {
         });
     }
 
-    /// Looks up the names under which nodes reach each other. The URL for clients may lead to a load balancer, which serves other
-    /// services at the same address.
+    /// Looks up the names under which nodes reach each other. The URL for clients may lead to a load
+    /// balancer, which serves other services at the same address.
     async fn resolve_members(&self, resolver: &dyn Resolver) {
         let urls: Vec<TargetUrl> = self.member_urls().iter().filter_map(|urls| urls.raft.clone()).collect();
         let cached = &self.resolved.get();
@@ -186,7 +187,8 @@ impl TargetPolicy {
             }
         }
         policy.hub_addresses.extend(self.resolved.get().values().flatten());
-        // Any address of this machine may lead to this node. This is checked only if the port is one of the hub's.
+        // Any address of this machine may lead to this node. This is checked only if the port is one of the
+        // hub's.
         if policy.hub_ports.contains(&address.port()) && is_local() {
             policy.hub_addresses.push(address.ip());
         }

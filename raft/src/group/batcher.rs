@@ -1,9 +1,10 @@
-//! Collects proposals. The leader writes them as log entries, and every other node forwards them to the leader.
+//! Collects proposals. The leader writes them as log entries, and every other node forwards them to the
+//! leader.
 //!
-//! A few entries may be in flight at once; proposals that arrive while the [`Window`] is full share the next entry, so entries
-//! grow with the load. No proposal waits for an entry to fill, except commands for which
-//! [`can_wait`](hub_core::codec::Command::can_wait) is true: under light load, they share the entry, and its sync, with the next
-//! command.
+//! A few entries may be in flight at once; proposals that arrive while the [`Window`] is full share the next
+//! entry, so entries grow with the load. No proposal waits for an entry to fill, except commands for which
+//! [`can_wait`](hub_core::codec::Command::can_wait) is true: under light load, they share the entry, and its
+//! sync, with the next command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,9 +28,11 @@ use crate::type_config::{C, EntryBytes, LeaderId, OnComplete};
 const SHED_INTERVAL: Duration = Duration::from_millis(250);
 /// How long commands that can wait are held back, so that others can share their entry.
 const LINGER: Duration = Duration::from_millis(10);
-/// How long later entries wait for the result of a stamper's first command. A refusal comes at once; a commit may take long.
+/// How long later entries wait for the result of a stamper's first command. A refusal comes at once; a commit
+/// may take long.
 const FIRST_COMMAND_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum size of an entry: the 4 MiB that a client may send at once, and the metadata of up to 1,000 messages.
+/// Maximum size of an entry: the 4 MiB that a client may send at once, and the metadata of up to 1,000
+/// messages.
 pub(super) const MAX_ENTRY_SIZE: usize = 5 << 20;
 
 /// The task that empties the group's queue of proposals.
@@ -105,7 +108,8 @@ impl<M: StateMachine> Batcher<M> {
         }
     }
 
-    /// The time that a proposal spends on links: to the leader, and from there to a quorum, which is taken to be as far as from here.
+    /// The time that a proposal spends on links: to the leader, and from there to a quorum, which is taken to
+    /// be as far as from here.
     fn round_trip(&self) -> Duration {
         let leader = self.core.leadership.borrow().leader;
         let trips = self.core.transport.inner.round_trips.lock();
@@ -132,8 +136,8 @@ impl<M: StateMachine> Batcher<M> {
             || (self.core.leading().is_some() && (spent() || !may_write()))
     }
 
-    /// While nothing can be written, refuses the proposals that were never sent. The others stay, because their outcome may still
-    /// become certain.
+    /// While nothing can be written, refuses the proposals that were never sent. The others stay, because
+    /// their outcome may still become certain.
     fn reject_if_blocked(&mut self) {
         if !self.is_write_blocked() {
             return;
@@ -222,8 +226,8 @@ impl<M: StateMachine> Core<M> {
         retry_later(self, again);
     }
 
-    /// Writes the callers' commands as one entry, or each caller's as its own if that is not allowed: together they were larger
-    /// than estimated, or one of them cannot be read.
+    /// Writes the callers' commands as one entry, or each caller's as its own if that is not allowed:
+    /// together they were larger than estimated, or one of them cannot be read.
     async fn submit(
         self: &Arc<Self>,
         mut submitted: Vec<Submitted<M::Command>>,
@@ -242,7 +246,8 @@ impl<M: StateMachine> Core<M> {
             return self.write(leader, entry, move |result| in_flight.complete(result)).await;
         };
 
-        // The entry is refused. Each caller gets an entry of its own, so that only the one at fault is rejected.
+        // The entry is refused. Each caller gets an entry of its own, so that only the one at fault is
+        // rejected.
         self.abandon(&submitted);
         let is_single_caller = callers.len() == 1;
         for (submitted, caller) in split_by_caller(submitted, callers) {
@@ -254,8 +259,9 @@ impl<M: StateMachine> Core<M> {
         }
     }
 
-    /// Writes the stamper's first command, if it has one. openraft refuses entries until a quorum has confirmed a new or thawed
-    /// leader, and then takes those of the same term. So after a refusal, nothing may be written before the command's next try.
+    /// Writes the stamper's first command, if it has one. openraft refuses entries until a quorum has
+    /// confirmed a new or thawed leader, and then takes those of the same term. So after a refusal, nothing
+    /// may be written before the command's next try.
     async fn write_first_command(self: &Arc<Self>, leader: LeaderId) -> Result<(), ClientWriteError<C>> {
         let Some(first) = self.stamper.as_ref().and_then(|stamper| stamper.first_command(leader.term)) else {
             return Ok(());
@@ -316,7 +322,8 @@ impl<M: StateMachine> Core<M> {
         end: impl FnOnce(ClientWriteResult<C>) + Send + 'static,
     ) {
         let write = self.raft.write(EntryBytes(entry), leader, OnComplete::new(end));
-        // An error means that the group has failed. The responder is then dropped, which notifies its callers.
+        // An error means that the group has failed. The responder is then dropped, which notifies its
+        // callers.
         if let Err(fatal) = write.await {
             tracing::debug!(%fatal, "proposal was not accepted");
         }

@@ -1,10 +1,11 @@
-//! Stops the heartbeats of a leader that reaches no majority. They would keep the voters that it still reaches from electing
-//! another leader together with the others.
+//! Stops the heartbeats of a leader that reaches no majority. They would keep the voters that it still
+//! reaches from electing another leader together with the others.
 //!
-//! openraft has an option for this, `quorum_loss_probe_interval`. But it stops the heartbeats as soon as the lease ends, because
-//! answers are missing, and those wait for the followers' disks. So a pause of 400 ms, a busy disk or a delayed packet could cost
-//! a healthy leader its leadership. This module waits until there has been no sign of a majority for [`leader_timeout`]. Then it asks
-//! the voters, which answer without using their disks.
+//! openraft has an option for this, `quorum_loss_probe_interval`. But it stops the heartbeats as soon as the
+//! lease ends, because answers are missing, and those wait for the followers' disks. So a pause of 400 ms, a
+//! busy disk or a delayed packet could cost a healthy leader its leadership. This module waits until there
+//! has been no sign of a majority for [`leader_timeout`]. Then it asks the voters, which answer without using
+//! their disks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

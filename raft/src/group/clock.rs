@@ -1,4 +1,5 @@
-//! Keeps a wrong wall clock out of the log. All nodes follow the time of its entries, and that never goes back.
+//! Keeps a wrong wall clock out of the log. All nodes follow the time of its entries, and that never goes
+//! back.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::Peers;
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<M: StateMachine> Core<M> {
-    /// Whether this node's time has settled. If it reached no other node when it started, it compares clocks with the voters first.
+    /// Whether this node's time has settled. If it reached no other node when it started, it compares clocks
+    /// with the voters first.
     pub(super) async fn settle_clock(&self) -> bool {
         if self.clock.is_settled() {
             return true;

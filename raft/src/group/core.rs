@@ -89,8 +89,8 @@ async fn open_log(options: &GroupOptions) -> Result<(LogStore, oneshot::Receiver
 }
 
 impl<M: StateMachine> Group<M> {
-    /// Opens the log, applies the entries known to be committed, and takes part in the group. The stamper runs on the leader
-    /// just before each entry is proposed.
+    /// Opens the log, applies the entries known to be committed, and takes part in the group. The stamper
+    /// runs on the leader just before each entry is proposed.
     ///
     /// # Errors
     /// The data is damaged, the disk fails, or the options are invalid.
@@ -202,8 +202,8 @@ impl<M: StateMachine> Group<M> {
         core.raft.initialize(members).await.map_err(|error| fail(&error))
     }
 
-    /// Whether this node's log has never been written to. Asks the consensus layer, because [`Self::status`] may lag behind at
-    /// the start.
+    /// Whether this node's log has never been written to. Asks the consensus layer, because [`Self::status`]
+    /// may lag behind at the start.
     ///
     /// # Errors
     /// The group has failed.
@@ -252,8 +252,8 @@ impl<M: StateMachine> Group<M> {
         failed.unwrap_or_else(|| GroupFailure { code: code::INTERNAL, reason: "group is gone".into() })
     }
 
-    /// Makes small syncs of the log cheaper from now on, by writing them to a file of their own. Version 0.1 does not know
-    /// that file, so call this only once the node cannot go back to it.
+    /// Makes small syncs of the log cheaper from now on, by writing them to a file of their own. Version 0.1
+    /// does not know that file, so call this only once the node cannot go back to it.
     pub async fn split_syncs(&self) {
         let log = self.core.log.clone();
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || log.split_syncs()).await {
@@ -271,7 +271,8 @@ impl<M: StateMachine> Group<M> {
     }
 }
 
-/// Builds the consensus layer without running it. This also applies the entries that are known to be committed.
+/// Builds the consensus layer without running it. This also applies the entries that are known to be
+/// committed.
 async fn build_consensus(
     options: &GroupOptions,
     network: Network,
@@ -295,7 +296,8 @@ fn other_members(members: &Mutex<StoredMembership>, me: NodeId) -> Vec<(NodeId, 
     nodes.map(|(id, node)| (NodeId(*id), node.addr.clone())).collect()
 }
 
-/// Checks that the log reaches back to the last applied entry; otherwise the state could not be brought up to date.
+/// Checks that the log reaches back to the last applied entry; otherwise the state could not be brought up to
+/// date.
 fn check_log_coverage(
     options: &GroupOptions,
     log: &LogStore,
@@ -309,7 +311,8 @@ fn check_log_coverage(
             let detail = format!("it reaches {progress}, but the log begins after entry {purged}");
             Err(OpenError::Damaged { what: "state", path, detail })
         }
-        // The node's votes and acknowledgements were in that log. Without them, it could vote a second time in the same term.
+        // The node's votes and acknowledgements were in that log. Without them, it could vote a second time
+        // in the same term.
         (None, Some(applied)) if log.is_unused() => {
             let detail = format!("it is empty, but the state has applied entry {applied}");
             Err(OpenError::Damaged { what: "log", path, detail })
@@ -416,7 +419,8 @@ impl<M: StateMachine> Core<M> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let index = |id: &Option<LogId>| id.as_ref().map_or(0, LogId::index);
-        // A new voter counts only once the change is committed. Otherwise, somebody could rely on it and remove the last old one.
+        // A new voter counts only once the change is committed. Otherwise, somebody could rely on it and
+        // remove the last old one.
         let membership = metrics.committed_membership_config.membership();
         let decided = membership.get_joint_config().first();
         let voters: BTreeSet<u64> = decided.cloned().unwrap_or_default();

@@ -81,15 +81,16 @@ fn outcome_to_proto(outcome: Result<ProposalOutcome, oneshot::error::RecvError>)
     pb::ProposalResult { result: Some(result) }
 }
 
-/// An error if the disk has no room for writes. The node uses its reserve to keep running, and follows again once there is
-/// more room.
+/// An error if the disk has no room for writes. The node uses its reserve to keep running, and follows again
+/// once there is more room.
 fn disk_full_error(headroom: &HeadroomTracker) -> Option<Status> {
     (headroom.current() == DiskHeadroom::Exhausted)
         .then(|| Status::resource_exhausted("this node's disk is full"))
 }
 
 impl<M: StateMachine> Core<M> {
-    /// Records contact with the leader when its request arrives, because the answer may have to wait for the disk.
+    /// Records contact with the leader when its request arrives, because the answer may have to wait for the
+    /// disk.
     fn leader_contact_recorder(&self) -> impl Fn(&AppendEntriesRequest<C>) + Send + 'static + use<M> {
         let servers = self.raft.server_metrics();
         let clock = Arc::clone(&self.clock);

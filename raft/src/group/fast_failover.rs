@@ -1,9 +1,9 @@
 //! Elects a new leader as soon as the leader's process has died, instead of waiting for the election timeout.
 //!
-//! A process is dead if it has closed all its connections to this node and its address refuses a new one. A pause, a delay or
-//! a lost packet causes neither. A voter that sees this ends only its own lease, which is the time for which it elects nobody
-//! else, and asks the others whether they would elect it. So a majority must have seen the same, and a mistaken node changes
-//! nothing.
+//! A process is dead if it has closed all its connections to this node and its address refuses a new one. A
+//! pause, a delay or a lost packet causes neither. A voter that sees this ends only its own lease, which is
+//! the time for which it elects nobody else, and asks the others whether they would elect it. So a majority
+//! must have seen the same, and a mistaken node changes nothing.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ const CAMPAIGN_BACKOFF: Duration = Duration::from_millis(20);
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(60);
 /// How long an election may take before the next begins.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(120);
-/// How long to try before leaving it to ordinary elections. Deaths are handled one at a time, so the next one may wait this long.
+/// How long to try before leaving it to ordinary elections. Deaths are handled one at a time, so the next one
+/// may wait this long.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits for the leader's process to die, then stands for election. Runs in the background.

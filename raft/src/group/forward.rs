@@ -59,8 +59,8 @@ impl<M: StateMachine> Core<M> {
         }
     }
 
-    /// Returns when another node leads. The old leader may be frozen or cut off, and callers that can safely retry need not
-    /// wait for it.
+    /// Returns when another node leads. The old leader may be frozen or cut off, and callers that can safely
+    /// retry need not wait for it.
     async fn leader_replaced(&self, leader: NodeId) {
         let mut leadership = self.leadership.clone();
         let other = leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)).await.is_ok();

@@ -8,8 +8,8 @@ use hub_core::port::Leadership;
 pub(super) struct LeaderChange {
     /// Another node leads than before.
     pub(super) is_new_leader: bool,
-    /// This node has won an election that the last leader had not asked for. Only the winner is sure to know that: another node
-    /// may have been down during the transfer.
+    /// This node has won an election that the last leader had not asked for. Only the winner is sure to know
+    /// that: another node may have been down during the transfer.
     pub(super) is_failover: bool,
 }
 

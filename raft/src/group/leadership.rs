@@ -14,7 +14,8 @@ use super::core::{Core, Group};
 use crate::config::Profile;
 use crate::proto as pb;
 
-/// How long a leader is reported without evidence that a majority follows it. An ordinary election takes less time.
+/// How long a leader is reported without evidence that a majority follows it. An ordinary election takes less
+/// time.
 pub(super) const fn leader_timeout(profile: Profile) -> Duration {
     match profile {
         Profile::Default | Profile::Fast => Duration::from_secs(2),
@@ -107,8 +108,8 @@ impl<M: StateMachine> Core<M> {
         Leadership { term, leader: leader.map(NodeId), ready: leads && applied == Some(term) }
     }
 
-    /// Whether this node leads a group without other members. openraft's timer then has nothing to do: nobody needs heartbeats,
-    /// and a leader starts no election.
+    /// Whether this node leads a group without other members. openraft's timer then has nothing to do: nobody
+    /// needs heartbeats, and a leader starts no election.
     fn is_sole_member(&self) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -116,8 +117,8 @@ impl<M: StateMachine> Core<M> {
         metrics.state.is_leader() && members.eq([self.transport.node().0])
     }
 
-    /// When the leader of `term` was last confirmed: by a message from it, or on the leader itself by a quorum. `None` if it
-    /// needs no confirmation.
+    /// When the leader of `term` was last confirmed: by a message from it, or on the leader itself by a
+    /// quorum. `None` if it needs no confirmation.
     fn confirmed_at(&self, term: u64) -> Option<Instant> {
         let me = self.transport.node().0;
         let servers = self.raft.server_metrics();
@@ -140,7 +141,8 @@ impl<M: StateMachine> Core<M> {
         Some(acked.unwrap_or(self.leader_contact.epoch))
     }
 
-    /// Asks the leader of `term` whether it still has a majority. A leader that has lost it reports no leader.
+    /// Asks the leader of `term` whether it still has a majority. A leader that has lost it reports no
+    /// leader.
     async fn probe_leader(&self, leader: NodeId, term: u64, limit: Duration) {
         let client = self.transport.inner.client(leader);
         let Ok(Ok(reply)) = tokio::time::timeout(limit, client.status(pb::StatusRequest {})).await else {
@@ -178,14 +180,15 @@ impl<M: StateMachine> Core<M> {
 }
 
 impl<M: StateMachine> Group<M> {
-    /// Whether there has been no leader with a majority for longer than an election takes. Nothing can be written then.
+    /// Whether there has been no leader with a majority for longer than an election takes. Nothing can be
+    /// written then.
     #[must_use]
     pub fn has_lost_majority(&self) -> bool {
         self.core.leader_contact.is_quorum_lost()
     }
 
-    /// Whether a leader has reached this node since its start, or it has led itself. The leader that it names may be only the one
-    /// that it remembers.
+    /// Whether a leader has reached this node since its start, or it has led itself. The leader that it names
+    /// may be only the one that it remembers.
     #[must_use]
     pub fn has_had_leader_contact(&self) -> bool {
         self.core.leader_contact.has_had_contact.load(Ordering::Relaxed)
@@ -199,9 +202,9 @@ impl<M: StateMachine> Group<M> {
 
 /// Keeps `reported` up to date until the group ends.
 ///
-/// openraft names the last leader until another is elected, which never happens without a majority. So if a leader has been
-/// silent for long, or says that it has lost its majority, this reports that there is none. Silence causes no event, so it is
-/// checked periodically.
+/// openraft names the last leader until another is elected, which never happens without a majority. So if a
+/// leader has been silent for long, or says that it has lost its majority, this reports that there is none.
+/// Silence causes no event, so it is checked periodically.
 pub(super) async fn watch_leadership<M: StateMachine>(
     core: Arc<Core<M>>,
     reported: watch::Sender<Leadership>,

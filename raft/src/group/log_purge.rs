@@ -1,8 +1,10 @@
-//! Keeps the log within its limits. Every node keeps as much as they allow, because any may lead when an absent node returns.
+//! Keeps the log within its limits. Every node keeps as much as they allow, because any may lead when an
+//! absent node returns.
 //!
-//! Entries covered by a checkpoint are purged when there are enough newer ones, when the log's files have grown too large or too
-//! old, or when the disk lacks free space. Entries that a follower needs stay longer, but never at the cost of new messages. At that bound, the
-//! follower gets a snapshot instead, or the transfer of its snapshot ends.
+//! Entries covered by a checkpoint are purged when there are enough newer ones, when the log's files have
+//! grown too large or too old, or when the disk lacks free space. Entries that a follower needs stay longer,
+//! but never at the cost of new messages. At that bound, the follower gets a snapshot instead, or the
+//! transfer of its snapshot ends.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,12 +33,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Minimum number of entries worth a purge.
 const MIN_PURGE_ENTRIES: u64 = 1_024;
 
-/// For followers that lack entries, the log may grow to this many times its limit. A follower that installs a copy of the state
-/// needs the entries after that copy next.
+/// For followers that lack entries, the log may grow to this many times its limit. A follower that installs a
+/// copy of the state needs the entries after that copy next.
 const FOLLOWER_SIZE_FACTOR: u64 = 4;
-/// This many files stay for followers even on a low disk, so that a short delay does not cost them a snapshot.
+/// This many files stay for followers even on a low disk, so that a short delay does not cost them a
+/// snapshot.
 const MIN_FOLLOWER_CHUNKS: u64 = 4;
-/// A transfer may always pin this much, so that a leader with a low disk can still send its state to a larger one.
+/// A transfer may always pin this much, so that a leader with a low disk can still send its state to a larger
+/// one.
 const MIN_PINNED_BYTES: u64 = 16 << 20;
 
 /// The progress of a log: the last entry purged, covered by a checkpoint, and applied.
@@ -56,9 +60,11 @@ struct LogProgress {
 struct SizePressure {
     /// The files above the limit. They stay while followers lack their entries.
     over_soft_limit: Option<PurgeableChunks>,
-    /// The files above the higher limit, which a low disk lowers. They go even if followers lack their entries.
+    /// The files above the higher limit, which a low disk lowers. They go even if followers lack their
+    /// entries.
     over_hard_limit: Option<PurgeableChunks>,
-    /// The files whose space the disk lacks. They stay while followers lack their entries: a copy of the state needs more.
+    /// The files whose space the disk lacks. They stay while followers lack their entries: a copy of the
+    /// state needs more.
     disk_shortfall: Option<PurgeableChunks>,
     /// The disk may have no room for a checkpoint, so none is made.
     is_disk_full: bool,
@@ -98,8 +104,8 @@ fn plan_purge(progress: LogProgress, pressure: SizePressure, options: &GroupOpti
     }
 }
 
-/// Why a transfer that pins this much has to end. Pinned changes need as much space again when they are written back, so they must
-/// also fit into the `spare` bytes of the disk.
+/// Why a transfer that pins this much has to end. Pinned changes need as much space again when they are
+/// written back, so they must also fit into the `spare` bytes of the disk.
 fn pin_excess(pinned: u64, limit: u64, spare: u64) -> Option<String> {
     let cure = match pinned {
         ..=MIN_PINNED_BYTES => return None,
@@ -206,7 +212,8 @@ impl<M: StateMachine> Core<M> {
 
         let steps = plan_purge(LogProgress { expired, ..self.log_progress() }, pressure, &self.options);
         if let Some(last) = steps.purge {
-            // The consensus layer delays the purge while it sends any of these entries, however long that takes.
+            // The consensus layer delays the purge while it sends any of these entries, however long that
+            // takes.
             self.raft.purge(last).await?;
             if pressure.over_hard_limit.is_some() {
                 self.force_purge_index.send_replace(last);

@@ -1,6 +1,7 @@
-//! Keeps a node with an old copy of its data folder from electing a leader that lacks committed entries. A node cannot tell by
-//! itself that its folder was restored to an earlier state. So at every start, it asks each other node once how far its log
-//! must reach, and [holds](super::vote_hold) its vote until it does. [`hub_core::membership::log_regression`] decides the answer.
+//! Keeps a node with an old copy of its data folder from electing a leader that lacks committed entries. A
+//! node cannot tell by itself that its folder was restored to an earlier state. So at every start, it asks
+//! each other node once how far its log must reach, and [holds](super::vote_hold) its vote until it does.
+//! [`hub_core::membership::log_regression`] decides the answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -113,8 +114,9 @@ impl<M: StateMachine> Core<M> {
         None
     }
 
-    /// Asks all nodes that are not among `asked`, and holds the vote for as long as necessary, even if that cannot be stored.
-    /// One answer is not enough: it may come from a node that lags, or from a leader that has been replaced.
+    /// Asks all nodes that are not among `asked`, and holds the vote for as long as necessary, even if that
+    /// cannot be stored. One answer is not enough: it may come from a node that lags, or from a leader that
+    /// has been replaced.
     async fn guard_log_regression(&self, mut queried: BTreeSet<NodeId>) -> Result<(), Fatal<C>> {
         let group = &self.options.name;
         let mut questions = FuturesUnordered::new();
@@ -161,7 +163,8 @@ impl<M: StateMachine> Core<M> {
     }
 }
 
-/// Runs in the background until all other nodes have answered and the log has caught up. `answered` need not be asked again.
+/// Runs in the background until all other nodes have answered and the log has caught up. `answered` need not
+/// be asked again.
 pub(super) async fn run<M: StateMachine>(core: Arc<Core<M>>, responded: BTreeSet<NodeId>) {
     // `leadership::watch_leadership` reports a failure of the group.
     drop(core.guard_log_regression(responded).await);

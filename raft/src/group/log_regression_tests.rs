@@ -1,4 +1,5 @@
-//! Tests a node that returns with an old copy of its folder, while only one other node has the entries that it lacks.
+//! Tests a node that returns with an old copy of its folder, while only one other node has the entries that
+//! it lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -151,7 +152,8 @@ impl Cluster {
         assert!(self.nodes[&OLD].view.view().keys.is_empty(), "the copy is not old");
     }
 
-    /// Starts the nodes that are down, lets all catch up, and checks that each has all writes and votes again.
+    /// Starts the nodes that are down, lets all catch up, and checks that each has all writes and votes
+    /// again.
     async fn check_nothing_is_lost(mut self) {
         for id in [COMPLETE, OLD, LAGGING] {
             match self.nodes.get(&id) {

@@ -24,7 +24,8 @@ const SENT: u8 = 1;
 const INDETERMINATE: u8 = 2;
 const CANCELLED: u8 = 3;
 
-/// Tracks whether a proposal may have been written. The caller and the batcher share it, so that a caller that gives up can tell.
+/// Tracks whether a proposal may have been written. The caller and the batcher share it, so that a caller
+/// that gives up can tell.
 #[derive(Debug, Default)]
 pub(super) struct WriteState {
     state: AtomicU8,
@@ -33,7 +34,8 @@ pub(super) struct WriteState {
 }
 
 impl WriteState {
-    /// Marks the proposal as about to be written or forwarded. Returns `false` if the caller has given up: drop it then.
+    /// Marks the proposal as about to be written or forwarded. Returns `false` if the caller has given up:
+    /// drop it then.
     pub(super) fn mark_sent(&self) -> bool {
         match self.state.compare_exchange(WAITING, SENT, Ordering::AcqRel, Ordering::Acquire) {
             Ok(_) => true,
@@ -170,13 +172,14 @@ impl Drop for ProposalPermit {
     }
 }
 
-/// The kinds and versions of commands that are known to be readable. Only those go into the log: an unreadable command would
-/// permanently stop every node that applies it.
+/// The kinds and versions of commands that are known to be readable. Only those go into the log: an
+/// unreadable command would permanently stop every node that applies it.
 #[derive(Debug, Default)]
 pub(super) struct ReadableKinds(RwLock<BTreeSet<(Kind, u16)>>);
 
 impl ReadableKinds {
-    /// Whether this version can read all commands of an entry. Decodes the first command of each kind to find out.
+    /// Whether this version can read all commands of an entry. Decodes the first command of each kind to find
+    /// out.
     pub(super) fn is_readable<C: Command>(&self, entry: &Bytes) -> bool {
         let Some(fresh) = self.unchecked(entry.clone()) else { return false };
         if fresh.is_empty() {
@@ -190,8 +193,8 @@ impl ReadableKinds {
         readable
     }
 
-    /// The kinds in an entry that have not been checked yet; usually none, and then nothing is allocated. `None` if the entry
-    /// is not a sequence of envelopes.
+    /// The kinds in an entry that have not been checked yet; usually none, and then nothing is allocated.
+    /// `None` if the entry is not a sequence of envelopes.
     fn unchecked(&self, mut entry: Bytes) -> Option<Vec<(Kind, u16)>> {
         let kinds = self.0.read();
         let mut fresh = Vec::new();
@@ -215,7 +218,8 @@ fn decode_reply<R: Reply>(index: u64, bytes: &Bytes) -> Result<Committed<R>, Pro
 }
 
 impl<M: StateMachine> Core<M> {
-    /// Why a proposal was not written before its deadline. If there is a leader, and it was never asked, the queue was too long.
+    /// Why a proposal was not written before its deadline. If there is a leader, and it was never asked, the
+    /// queue was too long.
     pub(super) fn timeout_error(&self, write_state: &WriteState) -> ProposeError {
         let has_leader = self.leadership.borrow().leader.is_some() && !self.leader_contact.is_quorum_lost();
         if has_leader && !write_state.was_requeued.load(Ordering::Relaxed) {

@@ -8,8 +8,8 @@ use hub_core::port::ProposeError;
 
 use super::proposal::{AtomicProposal, AtomicReplySender, Proposal, ProposalOutcome, QueueItem, Waiter};
 
-/// Maximum number of commands and bytes in one entry. Proposals that arrive later wait until the entry is applied, so larger
-/// entries would not pay off.
+/// Maximum number of commands and bytes in one entry. Proposals that arrive later wait until the entry is
+/// applied, so larger entries would not pay off.
 const MAX_BATCH_COMMANDS: usize = 1_000;
 const MAX_BATCH_BYTES: usize = 256 << 10;
 
@@ -45,11 +45,11 @@ pub(super) fn split_by_caller<T>(
     callers.into_iter().map(move |caller| (all.by_ref().take(caller.count()).collect(), caller))
 }
 
-/// The batcher's queue, in two lanes that share each entry: single proposals, and groups of proposals that must be written
-/// together.
+/// The batcher's queue, in two lanes that share each entry: single proposals, and groups of proposals that
+/// must be written together.
 ///
-/// Groups claim and settle deliveries, a few at a time. In a shared queue, they would wait behind thousands of new messages, and
-/// accepted messages would pile up.
+/// Groups claim and settle deliveries, a few at a time. In a shared queue, they would wait behind thousands
+/// of new messages, and accepted messages would pile up.
 pub(super) struct ProposalQueue<C> {
     singles: VecDeque<Proposal<C>>,
     atomic: VecDeque<AtomicProposal<C>>,
@@ -90,7 +90,8 @@ impl<C: Command> ProposalQueue<C> {
         self.atomic.retain(|group| !group.write_state.is_cancelled() && !group.reply.is_closed());
     }
 
-    /// Rejects the proposals that only this node could write. `leader` is the node that leads now, if there is one.
+    /// Rejects the proposals that only this node could write. `leader` is the node that leads now, if there
+    /// is one.
     pub(super) fn reject_leader_only(&mut self, leader: Option<NodeId>) {
         let each = std::mem::take(&mut self.singles).into_iter();
         let (forwarded, own): (VecDeque<_>, _) = each.partition(|pending| pending.waiter.forwarded);

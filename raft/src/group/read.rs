@@ -89,8 +89,8 @@ impl<M: StateMachine> Core<M> {
         }
     }
 
-    /// On the leader: asks a quorum to confirm that this node still leads. This sends heartbeats, which a leader without a
-    /// majority must not do ([`super::check_quorum`]).
+    /// On the leader: asks a quorum to confirm that this node still leads. This sends heartbeats, which a
+    /// leader without a majority must not do ([`super::check_quorum`]).
     pub(super) async fn local_read_index(&self, limit: Duration) -> Result<u64, ReadError> {
         if self.leader_contact.is_quorum_lost() {
             return Err(ReadError::NoLeader);
@@ -113,7 +113,8 @@ impl<M: StateMachine> Core<M> {
         }
     }
 
-    /// Waits until this node's state includes everything acknowledged by any node before the call, and its clock has settled.
+    /// Waits until this node's state includes everything acknowledged by any node before the call, and its
+    /// clock has settled.
     pub(super) async fn barrier(self: &Arc<Self>, deadline: Instant) -> Result<u64, ReadError> {
         if self.is_stopped() {
             return Err(ReadError::Stopped);

@@ -1,6 +1,8 @@
-//! Compares this node's [replica](hub_core::replica) with those of the others, whose reports come with their status.
+//! Compares this node's [replica](hub_core::replica) with those of the others, whose reports come with their
+//! status.
 //!
-//! A replica that differs must not spread: its node sends no snapshot, and does not stay the leader once a majority is against it.
+//! A replica that differs must not spread: its node sends no snapshot, and does not stay the leader once a
+//! majority is against it.
 
 use std::sync::Arc;
 use std::time::Duration;

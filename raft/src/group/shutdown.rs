@@ -7,15 +7,16 @@ use hub_core::port::StateMachine;
 
 use super::core::{Core, Group};
 
-/// Time limit for stopping the consensus layer, and again for closing the log. Both wait for writes and syncs in progress.
+/// Time limit for stopping the consensus layer, and again for closing the log. Both wait for writes and syncs
+/// in progress.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit for applying the last entries.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<M: StateMachine> Core<M> {
-    /// If this node is the only voter, everything it wrote counts. Its state should match its log when it ends, because the
-    /// folder may then be moved to another store.
+    /// If this node is the only voter, everything it wrote counts. Its state should match its log when it
+    /// ends, because the folder may then be moved to another store.
     async fn apply_remaining(&self) {
         let status = self.status();
         if status.voters != [self.transport.node()] || self.failure.borrow().is_some() {

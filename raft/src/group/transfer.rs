@@ -12,8 +12,8 @@ use crate::proto as pb;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<M: StateMachine> Group<M> {
-    /// Hands leadership to `to`, or to the voter whose log is the most complete. Can be called on any node; returns when
-    /// leadership has moved.
+    /// Hands leadership to `to`, or to the voter whose log is the most complete. Can be called on any node;
+    /// returns when leadership has moved.
     ///
     /// # Errors
     /// Leadership did not move before the deadline; it still may.

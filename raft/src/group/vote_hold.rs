@@ -1,5 +1,6 @@
-//! The position that this node's log must reach before its vote is safe, and the file that keeps it across restarts. Until
-//! then, the node acts as if its log ended there. [`super::log_regression_guard`] finds the position.
+//! The position that this node's log must reach before its vote is safe, and the file that keeps it across
+//! restarts. Until then, the node acts as if its log ended there. [`super::log_regression_guard`] finds the
+//! position.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -70,8 +71,8 @@ impl VoteHold {
         Ok(())
     }
 
-    /// Refuses a leader that a later one has replaced. An old copy has forgotten its vote for the later one, and would let the
-    /// earlier one commit again.
+    /// Refuses a leader that a later one has replaced. An old copy has forgotten its vote for the later one,
+    /// and would let the earlier one commit again.
     pub(super) fn check_leader(&self, vote: &Vote) -> Result<(), Status> {
         if self.until().is_some_and(|until| vote.leader_id() < until.committed_leader_id()) {
             return Err(Status::failed_precondition("a later leader has been elected"));
@@ -94,7 +95,8 @@ impl VoteHold {
     }
 }
 
-/// The file that stores which entry the log has to reach, for the time after a restart: the entry's id and a checksum.
+/// The file that stores which entry the log has to reach, for the time after a restart: the entry's id and a
+/// checksum.
 #[derive(Debug)]
 struct HoldFile(PathBuf);
 

@@ -1,7 +1,8 @@
 //! Limits the entries, or forwarded batches, that are in flight.
 //!
-//! Between near nodes, two keep the disks and processors busy. More would only be smaller, and would queue in front of claims and
-//! results. Over a distance, an entry spends most of its time on the link, so the window grows with the round trip.
+//! Between near nodes, two keep the disks and processors busy. More would only be smaller, and would queue in
+//! front of claims and results. Over a distance, an entry spends most of its time on the link, so the window
+//! grows with the round trip.
 
 #![expect(clippy::disallowed_methods, reason = "pacing is a timer, and decides nothing about the state")]
 
@@ -12,7 +13,8 @@ use tokio::time::Instant;
 
 /// One is synced and replicated while the other is applied.
 const MIN_ENTRIES: usize = 2;
-/// Further entries begin at this interval, for one round trip. Without it, a burst would fill the window with small entries.
+/// Further entries begin at this interval, for one round trip. Without it, a burst would fill the window with
+/// small entries.
 const PACING_INTERVAL: Duration = Duration::from_millis(2);
 /// No further entry begins while this much is in flight.
 const MAX_BYTES: usize = 8 << 20;

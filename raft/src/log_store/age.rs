@@ -1,7 +1,7 @@
 //! Gives the log a maximum age, so that erased content leaves its files.
 //!
-//! A purge deletes only whole files that are closed. So the open file is closed once it is old, and a closed file expires once its
-//! last write is old. Both go by the times in the file system, which outlast a restart.
+//! A purge deletes only whole files that are closed. So the open file is closed once it is old, and a closed
+//! file expires once its last write is old. Both go by the times in the file system, which outlast a restart.
 
 use std::io;
 use std::path::Path;
@@ -35,7 +35,8 @@ impl LogAge {
         Self { log, period: max_age * 2 / 5, open: None, closed_after: None }
     }
 
-    /// How often to call the other methods. Two periods and two intervals leave a tenth of the maximum age for the purge.
+    /// How often to call the other methods. Two periods and two intervals leave a tenth of the maximum age
+    /// for the purge.
     pub(crate) fn interval(&self) -> Duration {
         (self.period / 8).min(Duration::from_secs(60))
     }
@@ -93,8 +94,8 @@ impl LogAge {
     }
 }
 
-/// `raft-log` closes a file only when it is full. So this fills it with records that repeat the log's state, which every version
-/// reads.
+/// `raft-log` closes a file only when it is full. So this fills it with records that repeat the log's state,
+/// which every version reads.
 fn fill(shared: &Arc<SharedLog>, chunk: ChunkId) -> io::Result<()> {
     let full_at = chunk.offset() + shared.read().config().wal.chunk_max_size() as u64;
 

@@ -1,7 +1,8 @@
 //! Group commit: one sync runs at a time, and everything appended meanwhile shares the next one.
 //!
-//! `raft-log` syncs on its own thread. It could wait for more writes before each sync, but that would delay a single write.
-//! Instead, the callback of a sync starts the next one if appends are waiting, so nothing ever waits for a timer.
+//! `raft-log` syncs on its own thread. It could wait for more writes before each sync, but that would delay a
+//! single write. Instead, the callback of a sync starts the next one if appends are waiting, so nothing ever
+//! waits for a timer.
 //!
 //! Small syncs can go to a file of their own ([`RecentFile`]), which costs the disk less.
 
@@ -51,10 +52,12 @@ pub(super) struct SharedLog {
     log: RwLock<RaftLog<LogTypes>>,
     // Lock order: after `log`, never before it.
     queue: Mutex<SyncQueue>,
-    /// Where small syncs go, once that is allowed. Only the running sync uses it, so nothing waits for the lock.
+    /// Where small syncs go, once that is allowed. Only the running sync uses it, so nothing waits for the
+    /// lock.
     recent: OnceLock<Mutex<RecentFile>>,
     pub(super) mark: SyncedMark,
-    /// Notified when the mark has moved, when something was written that waits for a sync, and when the log is closed.
+    /// Notified when the mark has moved, when something was written that waits for a sync, and when the log
+    /// is closed.
     pub(super) mark_changed: Arc<Notify>,
     pub(super) stats: SyncStats,
     pub(super) fault: FirstFault,
@@ -131,7 +134,8 @@ impl SharedLog {
         self.log.read()
     }
 
-    /// Runs `change` on the log, and syncs it if `flushed` is given; `flushed` is called when the sync has ended.
+    /// Runs `change` on the log, and syncs it if `flushed` is given; `flushed` is called when the sync has
+    /// ended.
     pub(super) fn write(
         self: &Arc<Self>,
         change: impl FnOnce(&mut RaftLog<LogTypes>) -> io::Result<()>,
@@ -253,7 +257,8 @@ impl SharedLog {
         }
     }
 
-    /// Ends the log. A failed sync must not be retried, because the kernel may already have dropped the unwritten data.
+    /// Ends the log. A failed sync must not be retried, because the kernel may already have dropped the
+    /// unwritten data.
     fn fail(&self, error: &io::Error, batch: Vec<IOFlushed<C>>) {
         self.fault.record_io(error);
         tracing::error!(%error, "log sync failed, the group stops");

@@ -1,11 +1,12 @@
 //! The synced mark: the offset up to which the log is known to be on disk.
 //!
-//! It is kept in a small separate file (`synced`), because a record inside the log would be lost together with the tail that
-//! it vouches for. A slot is written only after the sync that it describes has returned, so the mark never runs ahead of the
-//! log (with its file `recent`), no matter which writes reach the disk first. The mark is written after every sync and made
-//! durable at most 100 ms later. Until then a power cut can only leave an older mark, which is more lenient. There are two
-//! slots, each with a checksum, so a torn write leaves the other one intact. They take turns only when the mark was made
-//! durable, because each slot costs the disk a page.
+//! It is kept in a small separate file (`synced`), because a record inside the log would be lost together
+//! with the tail that it vouches for. A slot is written only after the sync that it describes has returned,
+//! so the mark never runs ahead of the log (with its file `recent`), no matter which writes reach the disk
+//! first. The mark is written after every sync and made durable at most 100 ms later. Until then a power cut
+//! can only leave an older mark, which is more lenient. There are two slots, each with a checksum, so a torn
+//! write leaves the other one intact. They take turns only when the mark was made durable, because each slot
+//! costs the disk a page.
 
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -21,12 +21,14 @@ use crate::durable;
 /// Sizes of one group's log.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// Bytes of entries cached in memory for followers and for apply. The entries of the newest file are always cached.
+    /// Bytes of entries cached in memory for followers and for apply. The entries of the newest file are
+    /// always cached.
     pub cache_bytes: usize,
     /// Size of one log file, in bytes. Purging deletes whole files.
     pub chunk_bytes: usize,
-    /// Maximum total size of the files, in bytes. Above it, the oldest are deleted. While a follower that answers lacks
-    /// entries, or gets a snapshot, the leader's log may grow to four times this size, if the disk has room.
+    /// Maximum total size of the files, in bytes. Above it, the oldest are deleted. While a follower that
+    /// answers lacks entries, or gets a snapshot, the leader's log may grow to four times this size, if the
+    /// disk has room.
     pub max_bytes: u64,
     /// No entry stays in the files for longer, unless a follower that answers lacks it, or the disk is low.
     pub max_age: Duration,
@@ -81,7 +83,8 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// The consensus layer, or something it needs, did not start, and the catalogue has no more specific code.
+    /// The consensus layer, or something it needs, did not start, and the catalogue has no more specific
+    /// code.
     pub(crate) fn start(group: impl Display, reason: impl Display) -> Self {
         Self::Start { group: group.to_string(), reason: reason.to_string(), code: code::INTERNAL }
     }
@@ -117,7 +120,8 @@ pub(super) fn open(
             format!("it ends at byte {end}, but was synced up to byte {}", mark.offset()),
         ));
     }
-    // A killed process may have left entries that are not synced yet. From here on, this node acknowledges them.
+    // A killed process may have left entries that are not synced yet. From here on, this node acknowledges
+    // them.
     log.flush(true, None).and_then(|()| log.wait_worker_idle()).map_err(io_error)?;
     Ok(SharedLog::new(log, mark))
 }
@@ -146,8 +150,9 @@ fn config(dir: &Path, options: &LogOptions) -> raft_log::Config {
     }
 }
 
-/// Reads every record once. If the first unreadable record is above the mark and in the last file with content, it was never
-/// acknowledged, and the file is cut there. Anywhere else it is damage, and nothing is changed.
+/// Reads every record once. If the first unreadable record is above the mark and in the last file with
+/// content, it was never acknowledged, and the file is cut there. Anywhere else it is damage, and nothing is
+/// changed.
 fn verify_log(
     dir: &Path,
     config: &raft_log::Config,
@@ -162,8 +167,8 @@ fn verify_log(
             format!("no record can be read at byte {offset}, but it was synced up to byte {mark}: {reason}");
         return Err(damaged(dir, detail));
     }
-    // The next file is created before this one is synced, and written only afterwards. If it is still empty, opening the log
-    // removes it.
+    // The next file is created before this one is synced, and written only afterwards. If it is still empty,
+    // opening the log removes it.
     let is_empty = |later: &ChunkId| {
         std::fs::metadata(config.wal.chunk_path(*later)).is_ok_and(|found| found.len() == 0)
     };
@@ -233,8 +238,9 @@ fn scan(dir: &Path, config: &raft_log::Config) -> Result<Scan, OpenError> {
     Ok(Scan { end, first_bad, chunks })
 }
 
-/// Makes a damaged log usable: cuts it before the first unreadable record, even if that was synced, and removes the mark and
-/// [`recent`]. Returns a description of what is lost, if anything. Unless `act` is set, cuts and removes nothing. Blocks.
+/// Makes a damaged log usable: cuts it before the first unreadable record, even if that was synced, and
+/// removes the mark and [`recent`]. Returns a description of what is lost, if anything. Unless `act` is set,
+/// cuts and removes nothing. Blocks.
 pub(super) fn salvage(dir: &Path, options: &LogOptions, act: bool) -> Result<Option<String>, OpenError> {
     let io_error = |source| OpenError::Io { path: dir.to_owned(), source };
     std::fs::create_dir_all(dir).map_err(io_error)?;

@@ -1,5 +1,5 @@
-//! Rebuilds a group around one survivor: reads what its log still holds, and appends the entry that makes the survivor the
-//! only voter.
+//! Rebuilds a group around one survivor: reads what its log still holds, and appends the entry that makes the
+//! survivor the only voter.
 //!
 //! Run it only while the node is stopped. If interrupted, it can be repeated from the start.
 
@@ -62,8 +62,8 @@ impl Rebuild {
         })
     }
 
-    /// Cuts off what cannot be read, and makes `node` the only voter, in a term later than any before. Everything left counts
-    /// as committed. Returns after the log is closed.
+    /// Cuts off what cannot be read, and makes `node` the only voter, in a term later than any before.
+    /// Everything left counts as committed. Returns after the log is closed.
     ///
     /// # Errors
     /// The disk fails, or the folder is in use.

@@ -1,13 +1,15 @@
 //! The file `recent`: a durable copy of the end of the log, while the log's own files are not synced.
 //!
-//! To sync a file that has grown, the disk writes its last page and its new length: at least 8 KB for an entry of 600 bytes.
-//! Here, the same entry takes two sectors, because this file never grows, and writes to it bypass the page cache. So small syncs
-//! go here, and only about one in sixty goes to the log. After a power failure, [`Tail::restore`] completes the log from here.
+//! To sync a file that has grown, the disk writes its last page and its new length: at least 8 KB for an
+//! entry of 600 bytes. Here, the same entry takes two sectors, because this file never grows, and writes to
+//! it bypass the page cache. So small syncs go here, and only about one in sixty goes to the log. After a
+//! power failure, [`Tail::restore`] completes the log from here.
 //!
-//! Each sync writes one record, in sectors of its own: `magic | offset in the log u64 | length u64 | CRC32C u32 | bytes`,
-//! big-endian. Once the log itself is synced, the next record goes to the beginning of the file. The older records behind it have
-//! lower offsets, which shows that they do not continue it. They are overwritten with zeros when the log begins a new file, so that
-//! they do not outlast its purge.
+//! Each sync writes one record, in sectors of its own:
+//! `magic | offset in the log u64 | length u64 | CRC32C u32 | bytes`, big-endian. Once the log itself is
+//! synced, the next record goes to the beginning of the file. The older records behind it have lower offsets,
+//! which shows that they do not continue it. They are overwritten with zeros when the log begins a new file,
+//! so that they do not outlast its purge.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -57,7 +59,8 @@ pub(super) struct RecentFile {
 }
 
 impl RecentFile {
-    /// Creates the file, or empties it: everything in the log must be durable. The first sync goes to the log. Blocks.
+    /// Creates the file, or empties it: everything in the log must be durable. The first sync goes to the
+    /// log. Blocks.
     pub(super) fn create(dir: &Path) -> io::Result<Self> {
         let path = dir.join(FILE_NAME);
         let plain = OpenOptions::new().write(true).create(true).truncate(false).open(&path)?;
@@ -67,7 +70,8 @@ impl RecentFile {
         File::open(dir)?.sync_all()?;
         let buffer = Box::new(AlignedBuffer([0; MAX_RECORD_SIZE]));
         let direct = hub_platform::open_direct(&path);
-        // Some systems and file systems refuse to write single sectors directly. Then write through the page cache.
+        // Some systems and file systems refuse to write single sectors directly. Then write through the page
+        // cache.
         let (sector, _) = buffer.0.split_at(SECTOR_SIZE);
         let probed = direct.and_then(|file| file.write_all_at(sector, 0).map(|()| file));
         let file = probed.unwrap_or(plain);
@@ -106,7 +110,8 @@ impl RecentFile {
         self.syncs_log
     }
 
-    /// Ends this sync: the log has been written up to `end`. Makes that durable, unless the log's own files were synced.
+    /// Ends this sync: the log has been written up to `end`. Makes that durable, unless the log's own files
+    /// were synced.
     pub(super) fn finish(&mut self, end: u64) -> io::Result<()> {
         if self.syncs_log {
             (self.durable, self.write_offset) = (end, 0);
@@ -189,8 +194,8 @@ impl Tail {
         tail
     }
 
-    /// Writes what the log lacks to its files (`chunks`), which can be read up to `end`. Returns whether they can be read further
-    /// now.
+    /// Writes what the log lacks to its files (`chunks`), which can be read up to `end`. Returns whether they
+    /// can be read further now.
     pub(super) fn restore(&self, config: &Config, chunks: &[ChunkId], end: u64) -> io::Result<bool> {
         let chunk = chunks.iter().rfind(|chunk| chunk.offset() <= self.from);
         // If the log ends before this part, it is damaged. If it begins later, this part was purged.
@@ -204,8 +209,8 @@ impl Tail {
             // An earlier version, which does not know this file, has continued the log.
             return Ok(false);
         }
-        // Write all bytes again: after a failed sync, the page cache may hold some that the disk lacks, and no later sync would
-        // write them.
+        // Write all bytes again: after a failed sync, the page cache may hold some that the disk lacks, and
+        // no later sync would write them.
         file.write_all_at(&self.bytes, at)?;
         file.sync_all()?;
         Ok(overlap < self.bytes.len())
@@ -242,7 +247,8 @@ mod tests {
         assert_eq!((&file[28..34], file.len()), (&b"second"[..], 1_024));
         assert_eq!(Tail::parse(&file), Tail { from: 6, bytes: b"second third".to_vec() });
 
-        // The log was synced up to 18, and the first record of the next round has replaced the first one of the last.
+        // The log was synced up to 18, and the first record of the next round has replaced the first one of
+        // the last.
         let mut file = [record(18, b"fourth"), record(12, b" third")].concat();
         assert_eq!(Tail::parse(&file), Tail { from: 18, bytes: b"fourth".to_vec() });
         file[30] ^= 1;

@@ -107,8 +107,9 @@ impl LogHandle {
         self.shared.upgrade()
     }
 
-    /// Makes the synced mark durable `delay` after it has moved, until the log is closed. Also syncs the commit position if no
-    /// append has done so within `delay`: a node that restarts without the others must know what was committed.
+    /// Makes the synced mark durable `delay` after it has moved, until the log is closed. Also syncs the
+    /// commit position if no append has done so within `delay`: a node that restarts without the others must
+    /// know what was committed.
     pub(crate) async fn run_mark_sync(self, delay: Duration) -> io::Result<()> {
         loop {
             self.mark_changed.notified().await;
@@ -198,8 +199,8 @@ impl RaftLogStorage<C> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let Some(committed) = committed.as_ref().map(DiskLogId::from) else { return Ok(()) };
-        // This is synced with the next write, or by `run_mark_sync`. If it is lost, the node merely applies fewer entries until the
-        // leader reports the commit position again.
+        // This is synced with the next write, or by `run_mark_sync`. If it is lost, the node merely applies
+        // fewer entries until the leader reports the commit position again.
         let written = self.shared.write(
             |log| {
                 let state = log.log_state();

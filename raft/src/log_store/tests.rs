@@ -241,7 +241,8 @@ async fn an_overwritten_tail_with_whole_records_behind_it_is_damaged() {
     assert_damaged(dir.path());
 }
 
-/// A copy of the folder as a loss of power leaves it: the log's newest file holds only what was synced there, and then `rest`.
+/// A copy of the folder as a loss of power leaves it: the log's newest file holds only what was synced there,
+/// and then `rest`.
 fn after_power_loss(dir: &Path, rest: &[u8]) -> TempDir {
     let copy = copy_dir(dir);
     let tail = Tail::read(copy.path()).unwrap();

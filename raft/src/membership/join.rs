@@ -1,4 +1,5 @@
-//! The client side of joining: a node outside the cluster asks which node is at an address, and requests admission.
+//! The client side of joining: a node outside the cluster asks which node is at an address, and requests
+//! admission.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -149,7 +150,8 @@ impl JoinClient {
         Ok(ProbedNode { cluster, node: NodeId(reply.node), generation: reply.generation, wall })
     }
 
-    /// Asks a node without a cluster to wait for the one that `founder` bootstraps. `false` if it does not agree.
+    /// Asks a node without a cluster to wait for the one that `founder` bootstraps. `false` if it does not
+    /// agree.
     pub async fn promise(&self, peer: &str, founder: &str, limit: Duration) -> bool {
         let result = tokio::time::timeout(limit, async {
             let channel =

@@ -75,8 +75,8 @@ impl JoinService for JoinHandler {
 }
 
 impl JoinHandler {
-    /// Records a member's new address at once, even without a leader that could store it. After all nodes have moved, there
-    /// is no leader until they find each other.
+    /// Records a member's new address at once, even without a leader that could store it. After all nodes
+    /// have moved, there is no leader until they find each other.
     fn record_address(&self, request: &pb::JoinRequest) {
         let node = NodeId(request.node);
         let is_member = self

@@ -1,5 +1,5 @@
-//! Membership of the groups: nodes join as learners and become voters automatically, and the group `messages` follows the
-//! group `control`.
+//! Membership of the groups: nodes join as learners and become voters automatically, and the group `messages`
+//! follows the group `control`.
 
 mod downtime;
 mod join;

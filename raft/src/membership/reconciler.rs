@@ -33,7 +33,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_LAG_ENTRIES: u64 = 64;
 /// A node that has not answered for this long does not count as caught up.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
-/// While a voter has missed this many heartbeats, no further voter is added. A node that has come back answers sooner.
+/// While a voter has missed this many heartbeats, no further voter is added. A node that has come back
+/// answers sooner.
 const MAX_MISSED_HEARTBEATS: u32 = 5;
 /// A node that has been silent for this long may be replaced.
 const REPLACE_AFTER: Duration = Duration::from_secs(10);
@@ -43,11 +44,11 @@ const REPLACE_AFTER: Duration = Duration::from_secs(10);
 pub struct ReconcilerOptions {
     /// The second node becomes a voter at once.
     pub two_nodes: Reloadable<bool>,
-    /// A voter that has been silent for this long is removed if the cluster tolerates more failures without it; in practice,
-    /// once another node votes in its place. Zero: never.
+    /// A voter that has been silent for this long is removed if the cluster tolerates more failures without
+    /// it; in practice, once another node votes in its place. Zero: never.
     pub remove_dead_after: Reloadable<Duration>,
-    /// The id of the database that stores the messages, if one does and once this node has reached it. Nodes with a different
-    /// database are not admitted.
+    /// The id of the database that stores the messages, if one does and once this node has reached it. Nodes
+    /// with a different database are not admitted.
     pub database_id: Arc<OnceLock<u128>>,
 }
 
@@ -93,7 +94,8 @@ struct NodeLiveness {
 }
 
 impl ReconcilerOptions {
-    /// Starts admitting nodes. The caller must run the returned reconciler, which checks the membership whenever `members` wakes.
+    /// Starts admitting nodes. The caller must run the returned reconciler, which checks the membership
+    /// whenever `members` wakes.
     #[must_use]
     pub fn build<M: StateMachine>(
         self,
@@ -155,7 +157,8 @@ impl<M: StateMachine> MembershipReconciler<M> {
         if control.is_none() && messages.is_none() && doomed.is_empty() {
             return;
         }
-        // This node's view of the members may be stale, especially if it leads only `messages`, or was frozen.
+        // This node's view of the members may be stale, especially if it leads only `messages`, or was
+        // frozen.
         let deadline = self.transport.inner.clock.instant() + CHANGE_TIMEOUT;
         if self.control.read_barrier(deadline).await.is_err() {
             return;
@@ -170,7 +173,8 @@ impl<M: StateMachine> MembershipReconciler<M> {
         }
     }
 
-    /// The next change of each group led by this node, given the nodes that were `steady` when this check began.
+    /// The next change of each group led by this node, given the nodes that were `steady` when this check
+    /// began.
     fn next_changes(
         &self,
         state: &State,
@@ -203,8 +207,8 @@ impl<M: StateMachine> MembershipReconciler<M> {
         ]
     }
 
-    /// The nodes to remove permanently, and why: dead nodes if the cluster is better off without them, and replaced nodes that
-    /// no longer vote.
+    /// The nodes to remove permanently, and why: dead nodes if the cluster is better off without them, and
+    /// replaced nodes that no longer vote.
     fn members_to_remove(&self, state: &State, nodes: &NodeLiveness) -> BTreeMap<u64, &'static str> {
         let members = state.members.keys().map(|id| id.0).collect();
         let dead = to_remove(&members, &nodes.voters, &nodes.responsive, &nodes.dead);
@@ -221,8 +225,8 @@ impl<M: StateMachine> MembershipReconciler<M> {
         replaced.chain(dead).collect()
     }
 
-    /// Permanently removes these nodes, except those that answer after all. While this node was frozen, it heard from nobody, so
-    /// they get time to answer first.
+    /// Permanently removes these nodes, except those that answer after all. While this node was frozen, it
+    /// heard from nobody, so they get time to answer first.
     async fn remove_members(&mut self, doomed: &BTreeMap<u64, &'static str>) {
         tokio::time::sleep(self.control.core.options.profile.heartbeat() * MAX_MISSED_HEARTBEATS).await;
         let state = self.view.view();
@@ -234,7 +238,8 @@ impl<M: StateMachine> MembershipReconciler<M> {
         }
     }
 
-    /// Permanently removes a node, unless the term in which this was decided has ended: a newer leader may know better.
+    /// Permanently removes a node, unless the term in which this was decided has ended: a newer leader may
+    /// know better.
     async fn remove_member(&self, term: u64, node: NodeId, why: &'static str) {
         // Removing a node twice is harmless, so no request id is needed.
         let proposal = Submitted { request: RequestId(Uuid::nil()), command: Command::Remove { node } };

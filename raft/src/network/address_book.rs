@@ -46,8 +46,8 @@ impl AddressBook {
         }
     }
 
-    /// Sets the address from the replicated state. If it has not changed, an address announced by the node takes precedence.
-    /// Returns whether the effective address has changed.
+    /// Sets the address from the replicated state. If it has not changed, an address announced by the node
+    /// takes precedence. Returns whether the effective address has changed.
     pub(super) fn set_replicated(&self, node: NodeId, address: &str) -> bool {
         self.update(node, |entry| {
             if entry.replicated.as_deref() != Some(address) {
@@ -56,8 +56,8 @@ impl AddressBook {
         })
     }
 
-    /// Sets the address announced by the node itself, which has proven its identity. Returns whether the effective address
-    /// has changed.
+    /// Sets the address announced by the node itself, which has proven its identity. Returns whether the
+    /// effective address has changed.
     pub(super) fn set_announced(&self, node: NodeId, address: &str) -> bool {
         self.update(node, |entry| entry.announced = Some(address.into()))
     }

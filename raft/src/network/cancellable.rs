@@ -9,7 +9,8 @@ use hub_tls::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-/// An authenticated connection. The tasks of the libraries above outlive the server and the channels that started them.
+/// An authenticated connection. The tasks of the libraries above outlive the server and the channels that
+/// started them.
 pub(super) struct CancellableStream<G = ()> {
     stream: Stream,
     cancelled: Pin<Box<WaitForCancellationFutureOwned>>,

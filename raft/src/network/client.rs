@@ -1,4 +1,5 @@
-//! openraft's network. Appends use a stream; heartbeats and votes have their own connection, and so do snapshots.
+//! openraft's network. Appends use a stream; heartbeats and votes have their own connection, and so do
+//! snapshots.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -178,8 +179,9 @@ impl NetStreamAppend<C> for PeerClient {
                 return Ok(self.send_sequentially(input, self.network.heartbeat_timeout));
             }
 
-            // Take a request before connecting: after a node was unreachable, openraft backs off in this call. If the connection
-            // were refused first, openraft would retry without a backoff for as long as the node is away.
+            // Take a request before connecting: after a node was unreachable, openraft backs off in this
+            // call. If the connection were refused first, openraft would retry without a backoff for as long
+            // as the node is away.
             let Some(first) = input.next().await else { return Ok(futures::stream::empty().boxed()) };
             let matched = first.prev_log_id.as_ref().map(LogId::index);
 
@@ -230,8 +232,8 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Lets requests end at any time. Otherwise the connection goes on reading them after the answers have ended, and by then
-/// openraft may have purged their entries.
+/// Lets requests end at any time. Otherwise the connection goes on reading them after the answers have ended,
+/// and by then openraft may have purged their entries.
 fn abortable(
     requests: BoxStream<'static, pb::AppendRequest>,
 ) -> (impl Stream<Item = pb::AppendRequest> + Send + 'static, AbortOnDrop) {
@@ -352,7 +354,8 @@ impl NetSnapshot<C> for PeerClient {
 }
 
 impl PeerClient {
-    /// Checks that the node answers. No state is pinned for an absent node, no matter how often openraft retries.
+    /// Checks that the node answers. No state is pinned for an absent node, no matter how often openraft
+    /// retries.
     async fn ping(&self) -> Result<(), RPCError<C>> {
         let client = self.network.transport.client(self.target);
         let call = client.wall_clock(pb::WallClockRequest {}).map_ok(tonic::Response::new);

@@ -40,15 +40,17 @@ pub(super) struct Dialer<'a> {
 }
 
 impl Dialer<'_> {
-    /// Opens a connection and performs the handshake. `was_plaintext`: the other side recently spoke only plain text.
+    /// Opens a connection and performs the handshake. `was_plaintext`: the other side recently spoke only
+    /// plain text.
     ///
-    /// Falls back from TLS to plain text only if the settings allow it and the other side does not support TLS, never because
-    /// the node is away or its certificate is wrong.
+    /// Falls back from TLS to plain text only if the settings allow it and the other side does not support
+    /// TLS, never because the node is away or its certificate is wrong.
     async fn dial(&self, address: &str, was_plaintext: bool) -> Result<Stream, HandshakeError> {
         let mode = self.tls.mode();
         let first = mode.dial_protocol(was_plaintext);
         match self.attempt(address, first).await {
-            // Try TLS again first, because a node that is stopping or starting ends a connection in the same way.
+            // Try TLS again first, because a node that is stopping or starting ends a connection in the same
+            // way.
             Err(HandshakeError::NoTls) if mode.accepts(WireProtocol::Plain) => {
                 match self.attempt(address, WireProtocol::Tls).await {
                     Err(HandshakeError::NoTls) => self.attempt(address, WireProtocol::Plain).await,
@@ -64,7 +66,8 @@ impl Dialer<'_> {
         }
     }
 
-    /// If the keys differ, asks again for the trimmed form: the difference may be only in the characters around the key.
+    /// If the keys differ, asks again for the trimmed form: the difference may be only in the characters
+    /// around the key.
     async fn attempt(&self, address: &str, protocol: WireProtocol) -> Result<Stream, HandshakeError> {
         let differing = match self.connect(address, protocol, KeyForm::Verbatim).await {
             Err(error @ HandshakeError::Refused(Refusal::WrongKey)) => error,

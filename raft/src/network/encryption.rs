@@ -1,5 +1,5 @@
-//! Tracks encryption with each other node: which nodes recently spoke only plain text, and why an encrypted connection
-//! failed.
+//! Tracks encryption with each other node: which nodes recently spoke only plain text, and why an encrypted
+//! connection failed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 use super::handshake::HandshakeError;
 use super::transport::TransportInner;
 
-/// How long to skip the TLS attempt for a node that speaks only plain text. Each attempt would cost an extra connection.
+/// How long to skip the TLS attempt for a node that speaks only plain text. Each attempt would cost an extra
+/// connection.
 const PLAINTEXT_TTL: Duration = Duration::from_secs(60);
 
 /// What this node knows about other nodes' encryption.
@@ -50,7 +51,8 @@ impl PeerTlsState {
                 if before.is_none() {
                     tracing::info!(%node, "node does not support TLS: traffic to it is not encrypted");
                 }
-                // Count from the first time, so that TLS is tried again no matter how often the node is called.
+                // Count from the first time, so that TLS is tried again no matter how often the node is
+                // called.
                 if before.is_none_or(|at| now.saturating_duration_since(at) >= PLAINTEXT_TTL) {
                     plain.insert(node, now);
                 }
@@ -86,8 +88,8 @@ impl TransportInner {
         self.encryption.failures.lock().get(&node).cloned()
     }
 
-    /// Records another node's mode. If it could only speak plain text before, reconnects, so that future traffic is
-    /// encrypted.
+    /// Records another node's mode. If it could only speak plain text before, reconnects, so that future
+    /// traffic is encrypted.
     pub(crate) fn record_tls_mode(&self, node: NodeId, mode: Mode) {
         if mode != Mode::Off && self.encryption.plain.lock().remove(&node).is_some() {
             self.disconnect(node);

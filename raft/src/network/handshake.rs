@@ -6,10 +6,10 @@
 //! caller → proof:   HMAC("caller", transcript)
 //! server → verdict: code, HMAC("verdict", transcript + code)
 //! ```
-//! The transcript consists of the hello, nonce B and, on an encrypted connection, a secret known only to its two ends. Each
-//! side proves the key over a fresh nonce from the other, so nothing can be replayed or relayed. A caller that has not proven
-//! the key learns nothing about this node. After the handshake, the connection is bound to the ids of the caller and the
-//! server, and to the cluster.
+//! The transcript consists of the hello, nonce B and, on an encrypted connection, a secret known only to its
+//! two ends. Each side proves the key over a fresh nonce from the other, so nothing can be replayed or
+//! relayed. A caller that has not proven the key learns nothing about this node. After the handshake, the
+//! connection is bound to the ids of the caller and the server, and to the cluster.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -29,7 +29,8 @@ const HELLO_SIZE: usize = 4 + 1 + 8 + 8 + 16 + 16 + 8 + NONCE_SIZE;
 const PROOF_SIZE: usize = 32;
 /// How an HTTP server begins its answer to a hello. A node begins with random bytes.
 const HTTP_PREFIX: &[u8] = b"HTTP/1.";
-/// Added to the role by a caller that did not recognise the verbatim form of the server's key. Earlier versions refuse it.
+/// Added to the role by a caller that did not recognise the verbatim form of the server's key. Earlier
+/// versions refuse it.
 const TRIMMED_KEY_FLAG: u8 = 0x80;
 
 /// What the caller wants.
@@ -37,8 +38,8 @@ const TRIMMED_KEY_FLAG: u8 = 0x80;
 pub(crate) enum PeerRole {
     /// The caller is a member and may do everything.
     Member,
-    /// The caller knows the key, but is not a member yet or does not know which node it calls. It may join and ask for the
-    /// status.
+    /// The caller knows the key, but is not a member yet or does not know which node it calls. It may join
+    /// and ask for the status.
     Joiner,
 }
 
@@ -142,7 +143,8 @@ pub enum HandshakeError {
         "the other side does not support TLS (raft.tls.mode = off, or an earlier version), or it is stopping"
     )]
     NoTls,
-    /// The caller ended the connection instead of proving the key, as it does when it does not know this node's key.
+    /// The caller ended the connection instead of proving the key, as it does when it does not know this
+    /// node's key.
     #[error("the other side ended the handshake: it probably does not have this cluster's key")]
     Unauthenticated,
     /// The other side did not answer in time.
@@ -200,8 +202,8 @@ fn nonce() -> Result<[u8; NONCE_SIZE], HandshakeError> {
     Ok(nonce)
 }
 
-/// The caller's side. `form` selects the form of its key that the server must prove. `binding` is a secret known only to the
-/// two ends of an encrypted connection.
+/// The caller's side. `form` selects the form of its key that the server must prove. `binding` is a secret
+/// known only to the two ends of an encrypted connection.
 pub(super) async fn client_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     (key, form): (&ClusterKey, KeyForm),

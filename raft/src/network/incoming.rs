@@ -31,7 +31,8 @@ pub(super) struct ConnectionGuard {
 }
 
 impl ConnectionGuard {
-    /// Decides whether to admit a caller that has the key. The returned future completes when the connection must end.
+    /// Decides whether to admit a caller that has the key. The returned future completes when the connection
+    /// must end.
     fn new(
         transport: &Arc<TransportInner>,
         hello: &handshake::Hello,

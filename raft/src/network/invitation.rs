@@ -1,5 +1,5 @@
-//! Invitations. If a node without a cluster, or from another cluster, is at a member's address, it is told which cluster
-//! expects it.
+//! Invitations. If a node without a cluster, or from another cluster, is at a member's address, it is told
+//! which cluster expects it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,7 +38,8 @@ impl From<pb::InviteRequest> for Invitation {
 }
 
 impl TransportInner {
-    /// Invites the node found at the address of `node`. The rate is limited, no matter how often this is called.
+    /// Invites the node found at the address of `node`. The rate is limited, no matter how often this is
+    /// called.
     pub(super) fn invite(self: &Arc<Self>, node: NodeId) {
         let Some(address) = self.address(node) else { return };
         let is_new = self.inviting.lock().insert(node);

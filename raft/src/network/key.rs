@@ -6,11 +6,12 @@ use aws_lc_rs::hmac;
 #[derive(Clone)]
 pub(super) struct Secret(hmac::Key);
 
-/// The cluster's key. A caller that proves it is accepted as a node. While the key is being changed there are two: a node
-/// proves its own and accepts both.
+/// The cluster's key. A caller that proves it is accepted as a node. While the key is being changed there are
+/// two: a node proves its own and accepts both.
 ///
-/// Each key may have two forms: the text as written, perhaps with blanks or quotes around it, and the clean key. A node
-/// proves the verbatim form, which earlier versions know, unless its caller asks for the trimmed one.
+/// Each key may have two forms: the text as written, perhaps with blanks or quotes around it, and the clean
+/// key. A node proves the verbatim form, which earlier versions know, unless its caller asks for the trimmed
+/// one.
 #[derive(Clone)]
 pub struct ClusterKey {
     own: Secret,
@@ -40,8 +41,8 @@ impl ClusterKey {
         Self { own: Secret(hmac::Key::new(hmac::HMAC_SHA256, secret)), trimmed: None, others: Vec::new() }
     }
 
-    /// Derives the default key from `SECRET_KEY` when `CLUSTER_KEY` is not set. Neither key can be recovered from the use of
-    /// the other.
+    /// Derives the default key from `SECRET_KEY` when `CLUSTER_KEY` is not set. Neither key can be recovered
+    /// from the use of the other.
     #[must_use]
     pub fn derived(secret_key: &[u8]) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret_key);

@@ -1,5 +1,5 @@
-//! Communication between nodes: one listener for both groups, connections that are authenticated before they carry any data,
-//! and openraft's network on top of them.
+//! Communication between nodes: one listener for both groups, connections that are authenticated before they
+//! carry any data, and openraft's network on top of them.
 
 mod address_book;
 mod breaker;

@@ -104,7 +104,8 @@ impl Raft for PeerService {
         Self::require_member(&request)?;
         let mut stream = request.into_inner();
         let service = self.clone();
-        // Do not wait for a message here: the caller sends nothing until it has received the header of the response.
+        // Do not wait for a message here: the caller sends nothing until it has received the header of the
+        // response.
         let replies = futures::stream::once(async move {
             let first = stream.message().await?.ok_or_else(|| Status::invalid_argument("empty stream"))?;
             let group = service.group(&first.group)?;

@@ -1,4 +1,5 @@
-//! The transport of one node: its listener, address book and connections, and the groups reachable through it.
+//! The transport of one node: its listener, address book and connections, and the groups reachable through
+//! it.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashMap};
@@ -44,7 +45,8 @@ pub struct TransportOptions {
     pub key: ClusterKey,
     /// The cluster's id.
     pub cluster: u128,
-    /// The cluster's generation: starts at 1 and increases with every recovery. Nodes from an earlier generation are refused.
+    /// The cluster's generation: starts at 1 and increases with every recovery. Nodes from an earlier
+    /// generation are refused.
     pub generation: u64,
     /// This node's id.
     pub node: NodeId,
@@ -104,8 +106,8 @@ pub(crate) struct TransportInner {
     expelled: watch::Sender<Option<Refusal>>,
 }
 
-/// The members of the cluster as known to this node. Ids only increase and are never reused, so an assigned id that is no
-/// longer known belongs to a removed node.
+/// The members of the cluster as known to this node. Ids only increase and are never reused, so an assigned
+/// id that is no longer known belongs to a removed node.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct KnownMembers {
     highest_id: NodeId,
@@ -188,13 +190,14 @@ fn serve(inner: &Arc<TransportInner>, listener: TcpListener) {
 }
 
 impl TransportInner {
-    /// Decides whether to admit a caller that has the key, and counts it. The returned future completes when its connections
-    /// must end.
+    /// Decides whether to admit a caller that has the key, and counts it. The returned future completes when
+    /// its connections must end.
     pub(super) fn admit_connection(&self, hello: &Hello) -> Result<WaitForCancellationFutureOwned, Refusal> {
         if self.cluster == 0 && hello.cluster != 0 {
             return Err(Refusal::NotReady);
         }
-        // Node ids mean nothing across clusters, so the cluster is checked first. Its nodes then invite this one.
+        // Node ids mean nothing across clusters, so the cluster is checked first. Its nodes then invite this
+        // one.
         let foreign = hello.cluster == 0 && hello.role == PeerRole::Joiner;
         if hello.cluster != self.cluster && !foreign {
             return Err(Refusal::OtherCluster);
@@ -242,7 +245,8 @@ impl TransportInner {
         self.expelled.send_if_modified(|current| current.is_none() && current.replace(refusal).is_none());
     }
 
-    /// Sets the members of the cluster and the highest id ever assigned. Ends the connections of removed nodes.
+    /// Sets the members of the cluster and the highest id ever assigned. Ends the connections of removed
+    /// nodes.
     pub(crate) fn set_members(&self, highest_id: NodeId, ids: BTreeSet<NodeId>) {
         let members = KnownMembers { highest_id, ids };
         let present = self.connected.nodes.lock();
@@ -306,7 +310,8 @@ impl TransportInner {
         }
     }
 
-    /// A connection to `node` for one kind of traffic. It is opened on first use, and reopened when it breaks.
+    /// A connection to `node` for one kind of traffic. It is opened on first use, and reopened when it
+    /// breaks.
     pub(super) fn channel(self: &Arc<Self>, node: NodeId, class: TrafficClass) -> Channel {
         let mut channels = self.channels.lock();
         channels.entry((node, class)).or_insert_with(|| dial::channel(Arc::downgrade(self), node)).clone()
@@ -415,8 +420,8 @@ impl Transport {
         self.inner.cluster
     }
 
-    /// Sets a node's address from the replicated state. An address announced by the node itself takes precedence until the
-    /// replicated one changes.
+    /// Sets a node's address from the replicated state. An address announced by the node itself takes
+    /// precedence until the replicated one changes.
     pub fn set_address(&self, node: NodeId, address: &str) {
         if self.inner.address_book.set_replicated(node, address) {
             self.inner.disconnect(node);
@@ -430,15 +435,16 @@ impl Transport {
         }
     }
 
-    /// Sets the function that promises, while this node has no cluster, to wait for that of a founder. Can be called only
-    /// once.
+    /// Sets the function that promises, while this node has no cluster, to wait for that of a founder. Can be
+    /// called only once.
     pub fn set_promise_handler(&self, promise: BootstrapPromiseFn) {
         if self.inner.promise_fn.set(promise).is_err() {
             tracing::error!("the function for promises is already set");
         }
     }
 
-    /// The last invitation from a cluster that expects a member here, while this node belongs to none or to another.
+    /// The last invitation from a cluster that expects a member here, while this node belongs to none or to
+    /// another.
     #[must_use]
     pub fn invitations(&self) -> watch::Receiver<Option<Invitation>> {
         self.inner.invited.subscribe()

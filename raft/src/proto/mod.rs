@@ -1,5 +1,5 @@
-//! The messages between nodes and in the log, and their conversion to and from openraft's types. openraft's types are never
-//! serialised directly.
+//! The messages between nodes and in the log, and their conversion to and from openraft's types. openraft's
+//! types are never serialised directly.
 
 mod convert;
 #[cfg(test)]

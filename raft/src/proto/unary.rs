@@ -1,5 +1,5 @@
-//! Client and server of a service whose calls each have one request and one reply. The messages pass through tonic as bytes, so
-//! that its code is compiled once instead of for each call.
+//! Client and server of a service whose calls each have one request and one reply. The messages pass through
+//! tonic as bytes, so that its code is compiled once instead of for each call.
 
 use bytes::{Buf, BufMut, Bytes};
 use futures::future::BoxFuture;

@@ -1,4 +1,5 @@
-//! The leader's record of its followers: which entries they need, how far their snapshots are, and why one does not catch up.
+//! The leader's record of its followers: which entries they need, how far their snapshots are, and why one
+//! does not catch up.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -11,7 +12,8 @@ use tokio::sync::oneshot;
 
 use super::PEER_TIMEOUT;
 
-/// A follower that answers does not catch up if it is this far behind, and has not gained on the leader for as long.
+/// A follower that answers does not catch up if it is this far behind, and has not gained on the leader for
+/// as long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// A follower that has been silent for this long is away, which is reported elsewhere.
 const AWAY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -119,7 +121,8 @@ impl Followers {
         self.0.lock().values().filter_map(Follower::first_needed).filter(|index| *index >= first).min()
     }
 
-    /// Ends each transfer for which `reason` gives one. It gets the first entry that the transfer needs, and the bytes that it pins.
+    /// Ends each transfer for which `reason` gives one. It gets the first entry that the transfer needs, and
+    /// the bytes that it pins.
     pub(crate) fn abort_transfers(&self, reason: impl Fn(u64, u64) -> Option<String>) {
         for follower in self.0.lock().values_mut() {
             let Some(transfer) =
@@ -152,7 +155,8 @@ impl Followers {
         all.filter(|one| one.snapshot.is_some() || one.error.is_some()).collect()
     }
 
-    /// Keeps the log from `next_index` on while the result exists. That gets the reason if the transfer has to end.
+    /// Keeps the log from `next_index` on while the result exists. That gets the reason if the transfer has
+    /// to end.
     pub(super) fn begin_transfer(
         &self,
         node: NodeId,

@@ -1,7 +1,8 @@
 //! Brings a follower up to date that the log no longer reaches.
 //!
-//! The leader reads one consistent state in place, and sends it in chunks. Each chunk is a call of its own, so a transfer outlasts
-//! a lost connection or a frozen follower. The follower keeps its old state until the new one is complete.
+//! The leader reads one consistent state in place, and sends it in chunks. Each chunk is a call of its own,
+//! so a transfer outlasts a lost connection or a frozen follower. The follower keeps its old state until the
+//! new one is complete.
 
 mod followers;
 mod incoming;
@@ -14,5 +15,6 @@ pub(crate) use followers::{FollowerMetrics, Followers};
 pub(crate) use receiver::SnapshotReceiver;
 pub(crate) use sender::SnapshotSender;
 
-/// After this long without a sign of the other node, a transfer ends, and the log grows no further for a follower.
+/// After this long without a sign of the other node, a transfer ends, and the log grows no further for a
+/// follower.
 const PEER_TIMEOUT: Duration = Duration::from_secs(30);

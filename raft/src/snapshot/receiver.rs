@@ -1,4 +1,5 @@
-//! The follower's side of a transfer. The status `Aborted` tells the leader that a repeat does not help, and why.
+//! The follower's side of a transfer. The status `Aborted` tells the leader that a repeat does not help, and
+//! why.
 
 use std::io;
 use std::path::PathBuf;
@@ -115,7 +116,8 @@ impl SnapshotReceiver {
         Ok(())
     }
 
-    /// Refuses a snapshot whose rest does not fit. It may use the space of the log, which gives way, and half the reserve.
+    /// Refuses a snapshot whose rest does not fit. It may use the space of the log, which gives way, and half
+    /// the reserve.
     fn check_space(&self, header: &pb::SnapshotHeader, received: u64) -> Result<(), Status> {
         let disk = rustix::fs::statvfs(&self.dir).map_err(|error| disk_error(error.into()))?;
         let log = self.log.oldest_chunks(u64::MAX).map_or(0, |files| files.bytes);

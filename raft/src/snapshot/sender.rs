@@ -19,7 +19,8 @@ use crate::network::Network;
 use crate::proto::{self as pb, HubClient};
 use crate::type_config::Vote;
 
-/// The size of the chunks adapts so that each takes about this long. On a slow link, larger ones would hold up the keepalives.
+/// The size of the chunks adapts so that each takes about this long. On a slow link, larger ones would hold
+/// up the keepalives.
 const TARGET_CHUNK_TIME: Duration = Duration::from_millis(250);
 const MIN_CHUNK_BYTES: usize = 16 << 10;
 const MAX_CHUNK_BYTES: usize = 4 << 20;
@@ -63,8 +64,8 @@ impl SnapshotSender {
         Self { network, target, backoff: TRANSFER_BACKOFF, sent_bytes: 0 }
     }
 
-    /// Sends a snapshot, after which the follower needs the log from `next_index` on. Returns the follower's vote. After a failure,
-    /// reports it and backs off.
+    /// Sends a snapshot, after which the follower needs the log from `next_index` on. Returns the follower's
+    /// vote. After a failure, reports it and backs off.
     pub(crate) async fn send(
         &mut self,
         vote: Vote,

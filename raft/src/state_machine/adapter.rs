@@ -1,5 +1,6 @@
-//! Lets openraft drive a core `StateMachine`. Entries are decoded and applied in batches as they arrive. A routine snapshot
-//! is only the machine's own checkpoint; the whole state is read only when a follower needs one.
+//! Lets openraft drive a core `StateMachine`. Entries are decoded and applied in batches as they arrive. A
+//! routine snapshot is only the machine's own checkpoint; the whole state is read only when a follower needs
+//! one.
 
 use std::io;
 use std::path::PathBuf;
@@ -51,8 +52,8 @@ pub(crate) struct AdapterParts {
     pub(crate) stalls: Arc<StallDetector>,
 }
 
-/// Lets openraft share the adapter between threads even if the machine is not `Sync`. The machine is accessed only through
-/// `&mut`.
+/// Lets openraft share the adapter between threads even if the machine is not `Sync`. The machine is accessed
+/// only through `&mut`.
 struct Exclusive(Mutex<Box<dyn EncodedMachine>>);
 
 impl Exclusive {
@@ -280,7 +281,8 @@ impl RaftStateMachine<C> for Adapter {
             return Ok(None);
         }
 
-        // The state that is sent may be newer than this says. The follower then skips the entries that it has already.
+        // The state that is sent may be newer than this says. The follower then skips the entries that it has
+        // already.
         let is_shared = self.open_snapshot.lock().as_ref().is_some_and(|reader| reader.strong_count() > 0);
         let applied =
             SnapshotMeta { last_log_id: *self.applied.borrow(), last_membership: self.membership.clone() };

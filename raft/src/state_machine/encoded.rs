@@ -1,5 +1,5 @@
-//! One interface for every machine, which takes and returns bytes. So the consensus layer is compiled once, instead of once for
-//! each type of machine.
+//! One interface for every machine, which takes and returns bytes. So the consensus layer is compiled once,
+//! instead of once for each type of machine.
 
 use bytes::Bytes;
 use futures::FutureExt;

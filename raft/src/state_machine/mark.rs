@@ -1,4 +1,5 @@
-//! Converts between a machine's applied mark and what openraft knows about the same entry: its log id and the membership.
+//! Converts between a machine's applied mark and what openraft knows about the same entry: its log id and the
+//! membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -33,7 +34,8 @@ pub(crate) fn mark_from_meta(meta: &SnapshotMeta) -> AppliedMark {
     AppliedMark { index: meta.last_log_id.as_ref().map_or(0, LogId::index), opaque }
 }
 
-/// The same mark in a group whose only member is `node`, so that a node that opens the state does not call the old members.
+/// The same mark in a group whose only member is `node`, so that a node that opens the state does not call
+/// the old members.
 ///
 /// # Errors
 /// The mark cannot be read.

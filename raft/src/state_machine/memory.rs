@@ -1,5 +1,5 @@
-//! A pure in-memory state machine. Its state is stored as a snapshot file plus the log after it, and readers share consistent
-//! views.
+//! A pure in-memory state machine. Its state is stored as a snapshot file plus the log after it, and readers
+//! share consistent views.
 
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -73,7 +73,8 @@ pub struct MemoryState<M: MemoryMachine> {
     machine: M,
     mark: AppliedMark,
     hashes: Vec<ReplicaHash>,
-    /// The mark of the stored state. Locked while the file is written, so that an older state never replaces a newer one.
+    /// The mark of the stored state. Locked while the file is written, so that an older state never replaces
+    /// a newer one.
     saved: Arc<Mutex<Option<AppliedMark>>>,
     /// Nothing may be written any more, because the folder may be opened again.
     is_closed: bool,
@@ -108,8 +109,8 @@ impl<M: MemoryMachine> View<M> {
         (published.index, published.view.clone())
     }
 
-    /// A receiver of the states alone, for callers that wait for changes. It is never older than a state that this handle has
-    /// already returned.
+    /// A receiver of the states alone, for callers that wait for changes. It is never older than a state that
+    /// this handle has already returned.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<M::View> {
         self.states.clone()
@@ -125,7 +126,8 @@ impl<M: MemoryMachine> View<M> {
 }
 
 impl<M: MemoryMachine> MemoryState<M> {
-    /// Replaces the state with the result of `change`, before a group runs on it. The next checkpoint stores it.
+    /// Replaces the state with the result of `change`, before a group runs on it. The next checkpoint stores
+    /// it.
     pub fn change<T>(&mut self, change: impl FnOnce(M) -> (M, T)) -> T {
         let (machine, result) = change(std::mem::take(&mut self.machine));
         self.machine = machine;

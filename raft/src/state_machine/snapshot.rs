@@ -1,4 +1,5 @@
-//! The data that openraft handles as "the snapshot": usually only a mark, or the whole state if a follower needs one.
+//! The data that openraft handles as "the snapshot": usually only a mark, or the whole state if a follower
+//! needs one.
 
 use std::io;
 use std::path::Path;

@@ -1,5 +1,6 @@
-//! Snapshot files of in-memory machines: `magic 8 | index u64 | opaque length u32 | body length u64 | CRC32C u32 | opaque |
-//! body`, big-endian; the checksum covers everything else.
+//! Snapshot files of in-memory machines:
+//! `magic 8 | index u64 | opaque length u32 | body length u64 | CRC32C u32 | opaque | body`, big-endian; the
+//! checksum covers everything else.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hub_core::port::AppliedMark;

@@ -87,7 +87,8 @@ async fn a_node_that_is_away_is_called_with_pauses() {
     let away = nodes.iter().map(Node::id).find(|id| *id != leader).unwrap();
     let plan = take(&mut nodes, away).stop().await;
     let calls = calls_in_two_seconds(&plan.card.raft_addr).await;
-    // Two groups send entries and heartbeats, each about ten times a second; without a backoff there are thousands.
+    // Two groups send entries and heartbeats, each about ten times a second; without a backoff there are
+    // thousands.
     assert!((1..200).contains(&calls), "{calls} calls in two seconds");
     stop_all(nodes).await;
 }
@@ -165,7 +166,8 @@ async fn writes_wait_for_an_election_and_are_refused_at_once_when_there_can_be_n
     stop_all(nodes).await;
     leader.stop().await;
 
-    // A proposal that went into the old connection may have been written, and would wait for its deadline. This call ends that.
+    // A proposal that went into the old connection may have been written, and would wait for its deadline.
+    // This call ends that.
     assert!(Peers::new(&last.transport).probe_available(vec![leader_id]).await.is_empty());
     assert_eq!(last.toys.leadership().leader, Some(leader_id));
     assert!(!last.toys.has_lost_majority(), "the leader was heard a moment ago");
@@ -268,8 +270,8 @@ fn join_request(node: Option<NodeId>, cluster: Option<u128>) -> JoinRequest {
     }
 }
 
-/// The cluster needs this node back for its majority. The remaining node may still take it for the leader, but must not forward
-/// its request to join back to it.
+/// The cluster needs this node back for its majority. The remaining node may still take it for the leader,
+/// but must not forward its request to join back to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_comes_back_to_a_lost_majority_is_told_so_at_once() {
     let dir = tempfile::tempdir().unwrap();

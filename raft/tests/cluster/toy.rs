@@ -31,7 +31,8 @@ pub(crate) enum Set {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PreviousCount(pub(crate) u64);
 
-/// Keys with their values and how many times they were set, and the answers to requests, so that a repeat changes nothing.
+/// Keys with their values and how many times they were set, and the answers to requests, so that a repeat
+/// changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Toy {
     pub(crate) keys: BTreeMap<String, (String, u64)>,

@@ -57,7 +57,8 @@ async fn a_leader_compares_its_clock_before_it_stamps_its_first_entry() {
     wait_for_voters(&fast, 3).await;
 
     wait_until("the fast node leading", || async {
-        // The node may learn of its election after the transfer has returned, and a transfer to the leader itself is refused.
+        // The node may learn of its election after the transfer has returned, and a transfer to the leader
+        // itself is refused.
         if fast.control.leadership().leader == Some(fast.id()) {
             return Some(());
         }

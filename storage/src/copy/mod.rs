@@ -1,8 +1,8 @@
-//! Moves the messages, audit log and ended transactions of an embedded store into Postgres. Each part is written together
-//! with a progress mark, so an interrupted copy can resume.
+//! Moves the messages, audit log and ended transactions of an embedded store into Postgres. Each part is
+//! written together with a progress mark, so an interrupted copy can resume.
 //!
-//! [`sqlite::Export`](crate::sqlite::Export) reads, and [`postgres::Import`](crate::postgres::Import) writes. [`run`] copies
-//! all rows. The caller must then make the source durably unusable, and only after that call
+//! [`sqlite::Export`](crate::sqlite::Export) reads, and [`postgres::Import`](crate::postgres::Import) writes.
+//! [`run`] copies all rows. The caller must then make the source durably unusable, and only after that call
 //! [`Import::finish`](crate::postgres::Import::finish), so that a hub never finds both usable.
 
 mod progress;
@@ -25,7 +25,8 @@ pub enum Error {
     Target(#[from] ImportError),
 }
 
-/// Copies the missing rows and checks that everything has arrived. `report_progress` is called after each part.
+/// Copies the missing rows and checks that everything has arrived. `report_progress` is called after each
+/// part.
 ///
 /// # Errors
 /// Reading or writing failed. The parts already written stay, and the next run resumes after them.

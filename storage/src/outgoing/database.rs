@@ -22,7 +22,8 @@ enum Location {
 }
 
 impl Database {
-    /// Takes a URL of PostgreSQL or SQLite, or the path of a file. An error does not repeat the text, which may hold a password.
+    /// Takes a URL of PostgreSQL or SQLite, or the path of a file. An error does not repeat the text, which
+    /// may hold a password.
     pub fn parse(url: ServerUrl) -> Result<Self, String> {
         let secret = url.get();
         let text = secret.expose_secret();

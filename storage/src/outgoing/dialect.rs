@@ -3,9 +3,11 @@
 pub(super) struct Dialect {
     /// The items of the JSON array `$1`, as a table with the column `value`.
     pub(super) items: &'static str,
-    /// Whether `blocked_key` is in the JSON array `$1` of hexadecimal keys, in a form that reads the index in its order.
+    /// Whether `blocked_key` is in the JSON array `$1` of hexadecimal keys, in a form that reads the index in
+    /// its order.
     pub(super) is_listed_key: &'static str,
-    /// The key `name` in hexadecimal, and the key that `$1` holds so. In that form, any key can go to the relay and back.
+    /// The key `name` in hexadecimal, and the key that `$1` holds so. In that form, any key can go to the
+    /// relay and back.
     pub(super) name_hex: &'static str,
     pub(super) unhex_parameter: &'static str,
     /// The text of a column of any type as bytes, which need not be valid UTF-8.

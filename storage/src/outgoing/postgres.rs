@@ -1,4 +1,5 @@
-//! A relay's session with PostgreSQL. Settings and locks end with each transaction, so a pooler may share the session.
+//! A relay's session with PostgreSQL. Settings and locks end with each transaction, so a pooler may share the
+//! session.
 
 use std::collections::HashSet;
 use std::time::Instant;
@@ -12,8 +13,9 @@ use super::{Charset, Error, Summary};
 use crate::postgres::connector::Connector;
 use crate::postgres::setup::with_connection;
 
-/// The size of the table changes faster than its statistics, so only index scans are allowed. The idle timeout takes the lock from
-/// a relay that has frozen. A deferred constraint would fail the commit, which names no row.
+/// The size of the table changes faster than its statistics, so only index scans are allowed. The idle
+/// timeout takes the lock from a relay that has frozen. A deferred constraint would fail the commit, which
+/// names no row.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET CONSTRAINTS ALL IMMEDIATE; \
      SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_hashjoin = off; \
      SET LOCAL enable_mergejoin = off; SET LOCAL jit = off; SET LOCAL lock_timeout = '5s'; \
@@ -45,7 +47,8 @@ impl PostgresSession {
 
     /// Returns a summary without its counts.
     ///
-    /// Refuses a role that could send a row but not delete it: once the hub has forgotten its key, it would arrive again.
+    /// Refuses a role that could send a row but not delete it: once the hub has forgotten its key, it would
+    /// arrive again.
     pub(super) async fn inspect(&mut self) -> Result<Summary, Error> {
         let row = self.connection.fetch_one(include_str!("inspect.sql")).await?;
         self.charset = Charset::of_encoding(row.try_get("encoding")?);
@@ -64,8 +67,8 @@ impl PostgresSession {
         })
     }
 
-    /// With `synchronous_commit = off`, a commit is visible before it is durable. A later synchronous commit flushes it, but only
-    /// if that transaction has written to the WAL, as a row lock does.
+    /// With `synchronous_commit = off`, a commit is visible before it is durable. A later synchronous commit
+    /// flushes it, but only if that transaction has written to the WAL, as a row lock does.
     pub(super) async fn flush(&mut self, ids: &[i64]) -> Result<Flush, Error> {
         let locked: Vec<()> =
             self.fetch(format!("{LOCK_ROWS} LIMIT 1"), Some(&json!(ids).to_string())).await?;

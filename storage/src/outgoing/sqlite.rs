@@ -1,7 +1,8 @@
 //! A relay's use of an SQLite file.
 //!
-//! The connection is open only for the reads and for the writes of a round. An open one would keep the `-wal` file alive after the
-//! application has stopped, and SQLite would apply that file to a backup which is put in place.
+//! The connection is open only for the reads and for the writes of a round. An open one would keep the `-wal`
+//! file alive after the application has stopped, and SQLite would apply that file to a backup which is put in
+//! place.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -46,7 +47,8 @@ impl SqliteFile {
         Self { path: path.to_owned(), connection: None, lock: None, last_change: None }
     }
 
-    /// Whether nothing was written of late. Opening the database takes a lock for a moment, and parses its whole schema.
+    /// Whether nothing was written of late. Opening the database takes a lock for a moment, and parses its
+    /// whole schema.
     pub(super) fn is_unchanged(&mut self, now: Instant) -> Result<bool, Error> {
         let versions = [self.sibling("")?, self.sibling("-wal")?].map(|path| FileVersion::read(&path));
 
@@ -149,7 +151,8 @@ impl SqliteFile {
 }
 
 async fn open(path: PathBuf) -> Result<SqliteConnection, Error> {
-    // A checkpoint moves the application's commits, too, and on macOS a plain fsync would not keep them durable.
+    // A checkpoint moves the application's commits, too, and on macOS a plain fsync would not keep them
+    // durable.
     let options = SqliteConnectOptions::new().filename(path).pragma("fullfsync", "on");
     let mut connection = SqliteConnection::connect_with(&options).await?;
 

@@ -1,6 +1,7 @@
 //! The reads and writes of a round. Their cost does not depend on how many rows wait.
 //!
-//! A row is `pending`, `refused`, or `blocked` behind an earlier row of its ordering key. The latter two have that key in `blocked_key`.
+//! A row is `pending`, `refused`, or `blocked` behind an earlier row of its ordering key. The latter two have
+//! that key in `blocked_key`.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Instant;
@@ -19,7 +20,8 @@ const KEYS_PER_ROUND: usize = 500;
 const MAX_COUNT: u32 = 10_000;
 /// More than any valid idempotency key, trace or correlation id has.
 const MAX_CONTEXT_BYTES: usize = 2_048;
-/// How much is read at each end of a message that is too large. Its other fields stand before or after its content.
+/// How much is read at each end of a message that is too large. Its other fields stand before or after its
+/// content.
 const EXCERPT_BYTES: usize = 1 << 20;
 
 /// Identifies a row, even if ids begin again after a `TRUNCATE`.
@@ -176,8 +178,9 @@ impl Table {
         }
     }
 
-    /// Takes the lock, and returns the first rows that were never refused or blocked, once their commits are durable. `None` if
-    /// another relay has its turn. [`Self::end_reads`] and [`Self::end_round`] must follow either way.
+    /// Takes the lock, and returns the first rows that were never refused or blocked, once their commits are
+    /// durable. `None` if another relay has its turn. [`Self::end_reads`] and [`Self::end_round`] must follow
+    /// either way.
     pub async fn begin_round(&mut self, limit: ReadLimit) -> Result<Option<Vec<Row>>, Error> {
         if !self.connection.begin_and_lock().await? {
             return Ok(None);
@@ -206,7 +209,8 @@ impl Table {
         self.read_rows(&ids, "refused", limit).await
     }
 
-    /// The first blocked rows of keys whose refused row is gone. An operator may delete it, so all keys are examined in turn.
+    /// The first blocked rows of keys whose refused row is gone. An operator may delete it, so all keys are
+    /// examined in turn.
     pub async fn unblocked(&mut self, limit: ReadLimit) -> Result<Vec<Row>, Error> {
         let Dialect { name_hex, unhex_parameter, .. } = self.connection.dialect();
         let sql = format!(
@@ -252,13 +256,15 @@ impl Table {
         Ok(found.into_iter().map(|(key,)| key).collect())
     }
 
-    /// Releases what the reads have locked. Otherwise a `TRUNCATE` would wait for the hub, and the application's writes behind it.
+    /// Releases what the reads have locked. Otherwise a `TRUNCATE` would wait for the hub, and the
+    /// application's writes behind it.
     pub async fn end_reads(&mut self) -> Result<(), Error> {
         self.connection.end_reads().await
     }
 
-    /// Deletes the rows that have ended, marks all others or none, and releases the lock. Returns the ids of the deleted rows. It leaves out a row that somebody has
-    /// locked, because all others would wait for that.
+    /// Deletes the rows that have ended, marks all others or none, and releases the lock. Returns the ids of
+    /// the deleted rows. It leaves out a row that somebody has locked, because all others would wait for
+    /// that.
     pub async fn end_round(&mut self, changes: &mut RowChanges) -> Result<HashSet<i64>, Error> {
         let Dialect { items, backoff_end, key_hex, .. } = self.connection.dialect();
         let is_item = format!("o.id = CAST(value ->> 'id' AS BIGINT) AND {key_hex} = value ->> 'key_hex'");
@@ -288,8 +294,8 @@ impl Table {
         Ok(deleted)
     }
 
-    /// One row that a foreign key or a trigger keeps fails the whole statement. Halving finds it, and it becomes a refused row
-    /// without a retry, so that no relay sends it again.
+    /// One row that a foreign key or a trigger keeps fails the whole statement. Halving finds it, and it
+    /// becomes a refused row without a retry, so that no relay sends it again.
     async fn delete_ended(&mut self, changes: &mut RowChanges, is_item: &str) -> Result<HashSet<i64>, Error> {
         let Dialect { items, skip_locked, .. } = self.connection.dialect();
         let sql = format!(
@@ -319,8 +325,8 @@ impl Table {
         Ok(deleted)
     }
 
-    /// Takes the rows that somebody has locked out of the refused and blocked ones. The later rows of their keys stay as they are,
-    /// too: as blocked rows, they would overtake one that is still pending.
+    /// Takes the rows that somebody has locked out of the refused and blocked ones. The later rows of their
+    /// keys stay as they are, too: as blocked rows, they would overtake one that is still pending.
     async fn skip_locked_rows(&mut self, changes: &mut RowChanges) -> Result<(), Error> {
         let Connection::Postgres(session) = &mut self.connection else { return Ok(()) };
         let refused = changes.refused.iter().map(|one| (one.row.id, one.blocked_key.as_ref()));
@@ -376,7 +382,8 @@ impl Table {
         let mut rows: Vec<Columns> = Vec::new();
         let mut parts = vec![ids];
 
-        // One byte without a meaning in the database's encoding fails the whole statement. Halving finds its row.
+        // One byte without a meaning in the database's encoding fails the whole statement. Halving finds its
+        // row.
         while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
             let parameter = json!(part).to_string();
             let found = self

@@ -1,4 +1,5 @@
-//! The archive of ended transactions and sagas: written once, and read when no node has them in memory any more.
+//! The archive of ended transactions and sagas: written once, and read when no node has them in memory any
+//! more.
 
 use std::time::{Duration, Instant};
 
@@ -19,8 +20,8 @@ const INSERT: &str = "INSERT INTO archive (id, ended_at, record) SELECT a.id, hu
 pub(super) const SELECT: &str = "SELECT a.record FROM archive a WHERE a.id = $1";
 pub(super) const LIST: &str = "SELECT a.id, hub_millis(a.ended_at) AS ended_at, a.record FROM archive a \
      WHERE a.id >= $1 ORDER BY a.id LIMIT $2";
-/// Deletes the oldest rows, up to those of `$2` transactions. Skips rows that another hub is deleting. The second row of a
-/// transaction does not count: its id has another UUID version than that of any transaction.
+/// Deletes the oldest rows, up to those of `$2` transactions. Skips rows that another hub is deleting. The
+/// second row of a transaction does not count: its id has another UUID version than that of any transaction.
 pub(super) const PRUNE: &str = "WITH old AS MATERIALIZED (SELECT a.id, a.ended_at FROM archive a \
       WHERE a.ended_at < hub_now() - $1 * interval '1 millisecond' ORDER BY a.ended_at LIMIT 2 * $2 FOR UPDATE SKIP LOCKED), \
      counted AS (SELECT o.id, count(*) FILTER (WHERE substr(o.id::text, 15, 1) <> '5') OVER (ORDER BY o.ended_at, o.id) AS \

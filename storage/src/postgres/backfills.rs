@@ -9,7 +9,8 @@ use hub_core::port::{BackfillStore, HeldCopy, HoldResolution, StoreError, Subscr
 use super::error::PgError;
 use super::{Store, held, row, settle};
 
-/// Does what [`add_subscriber`](hub_core::topic::add_subscriber) does, in one statement: two backfills may write the same row.
+/// Does what [`add_subscriber`](hub_core::topic::add_subscriber) does, in one statement: two backfills may
+/// write the same row.
 pub(super) const RECORD_COPY: &str = "UPDATE attempts a \
      SET response = jsonb_insert(a.response::jsonb, '{subscribers,-1}', to_jsonb($2::text), true)::text \
      WHERE a.id = $1 AND CASE WHEN a.outcome = 'delivered' AND a.node <> 0 AND a.instance IS NULL \

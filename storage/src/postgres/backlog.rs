@@ -1,5 +1,5 @@
-//! The counters of each target. Each process adds to shards of its own, and a reader adds up all shards. [`super::load`] holds
-//! what the flushers know of the counters.
+//! The counters of each target. Each process adds to shards of its own, and a reader adds up all shards.
+//! [`super::load`] holds what the flushers know of the counters.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Instant;
@@ -13,8 +13,8 @@ use super::error::PgError;
 use super::pool_handle::PoolHandle;
 use super::row;
 
-/// A shard is replaced after this many additions. Each addition leaves a dead row behind. While a session holds an old
-/// snapshot, dead rows cannot be removed, and every read would scan them again.
+/// A shard is replaced after this many additions. Each addition leaves a dead row behind. While a session
+/// holds an old snapshot, dead rows cannot be removed, and every read would scan them again.
 const MAX_SHARD_USES: u32 = 2_000;
 
 /// Reads the claimed messages once for all targets, instead of once for each.

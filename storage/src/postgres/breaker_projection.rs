@@ -1,5 +1,5 @@
-//! The projection of the circuit breakers in the table `circuit_breaker_state`, for people who query the database. The hub itself
-//! bases no decision on it.
+//! The projection of the circuit breakers in the table `circuit_breaker_state`, for people who query the
+//! database. The hub itself bases no decision on it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -33,8 +33,8 @@ const UPSERT: &str = "INSERT INTO circuit_breaker_state AS c (service_name, stat
       reset_timeout = excluded.reset_timeout, failure_threshold = excluded.failure_threshold, \
       metadata = excluded.metadata, revision = excluded.revision, generation = excluded.generation \
      WHERE (c.generation, c.revision) <= (excluded.generation, excluded.revision)";
-/// Removes the rows of services that no longer exist, and returns the newest revision of the rows that stay. The `SELECT` still
-/// sees the removed rows, so its condition excludes them.
+/// Removes the rows of services that no longer exist, and returns the newest revision of the rows that stay.
+/// The `SELECT` still sees the removed rows, so its condition excludes them.
 const RETAIN: &str = "WITH gone AS (DELETE FROM circuit_breaker_state c WHERE NOT c.service_name = ANY ($1::text[]) \
       AND (c.generation, c.revision) <= ($3::int8, $2::int8)) \
      SELECT coalesce(max(revision), 0) FROM circuit_breaker_state WHERE generation = $3::int8 AND service_name = ANY ($1::text[])";

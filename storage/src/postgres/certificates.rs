@@ -1,5 +1,5 @@
-//! The TLS parameters of a connection URL, and the files that they name. The files are read here, because sqlx overlooks blocks
-//! that are indented or follow a byte order mark.
+//! The TLS parameters of a connection URL, and the files that they name. The files are read here, because
+//! sqlx overlooks blocks that are indented or follow a byte order mark.
 //!
 //! sqlx trusts only the authorities that it gets from here: see `support/webpki-roots`.
 
@@ -40,7 +40,8 @@ impl TlsOptions {
         Ok(Self { mode, root_cert, client_cert, client_key })
     }
 
-    /// Adds the mode and the certificates. Reads the files each time, so that a new connection uses a renewed certificate.
+    /// Adds the mode and the certificates. Reads the files each time, so that a new connection uses a renewed
+    /// certificate.
     pub(super) async fn apply(&self, options: PgConnectOptions) -> Result<PgConnectOptions, String> {
         let mut options = options.ssl_mode(self.mode);
         if matches!(self.mode, PgSslMode::VerifyCa | PgSslMode::VerifyFull) {

@@ -26,11 +26,12 @@ pub(super) static CLAIM: LazyLock<String> =
 pub(super) static CLAIM_BY_ID: LazyLock<String> =
     LazyLock::new(|| format!(include_str!("sql/claim_by_id.sql"), claimed_columns = claimed_columns()));
 pub(super) const EXPIRE_LEASES: &str = include_str!("sql/expire_leases.sql");
-/// Returns a row for each target with waiting messages, and one without a target for the first end of a lease.
+/// Returns a row for each target with waiting messages, and one without a target for the first end of a
+/// lease.
 pub(super) const DUE: &str = include_str!("sql/due.sql");
 
-/// The newest due message of a target that has not failed yet. Looks only at the due messages of each priority, because millions
-/// of others may be scheduled for later, or behind the head of an ordering key.
+/// The newest due message of a target that has not failed yet. Looks only at the due messages of each
+/// priority, because millions of others may be scheduled for later, or behind the head of an ordering key.
 pub(super) const UNTRIED: &str = "SELECT x.id FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL ( \
       SELECT d.id FROM deliveries d WHERE d.target = $1 AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' \
       AND d.due <= hub_now() AND d.error_message IS NULL AND (d.expires_at IS NULL OR d.expires_at > hub_now()) \
@@ -45,16 +46,17 @@ pub(super) const EXTEND_LEASES: &str = "UPDATE deliveries d SET lease_end = hub_
 const MAX_EXPIRED_PER_SCAN: i64 = 1_000;
 /// Minimum interval between searches.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// A search starts where the last one ended, to skip the index entries of settled messages. It overlaps a little, and sometimes
-/// covers everything, in case the database's clock was set back.
+/// A search starts where the last one ended, to skip the index entries of settled messages. It overlaps a
+/// little, and sometimes covers everything, in case the database's clock was set back.
 const SCAN_OVERLAP_MS: i64 = 5_000;
 const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// No lease is ended for this long after an outage of the database. The nodes need the time to write results of attempts whose
-/// leases have expired meanwhile. Otherwise, messages that have arrived would be delivered again. `STORE_LEASE_GRACE` in the
-/// workers' `pending_results` must not be shorter.
+/// No lease is ended for this long after an outage of the database. The nodes need the time to write results
+/// of attempts whose leases have expired meanwhile. Otherwise, messages that have arrived would be delivered
+/// again. `STORE_LEASE_GRACE` in the workers' `pending_results` must not be shorter.
 pub(super) const OUTAGE_GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// With a slow standby, shorter pauses are frequent. If each extended the consumers' leases, none would ever end.
+/// With a slow standby, shorter pauses are frequent. If each extended the consumers' leases, none would ever
+/// end.
 const LONG_PAUSE: Duration = Duration::from_secs(3);
 
 /// How far the searches for expired leases have come.
@@ -70,7 +72,8 @@ struct ScanState {
     last_full_scan: Option<Timestamp>,
     /// No expired lease is left before this time of the database's clock.
     floor: i64,
-    /// Whether the consumers have got their grace period since this node's start, and since the last outage of the database.
+    /// Whether the consumers have got their grace period since this node's start, and since the last outage
+    /// of the database.
     are_leases_extended: bool,
     /// Since when an outage has kept the searches from running.
     paused_since: Option<Instant>,
@@ -127,8 +130,8 @@ impl LeaseScanner {
     }
 }
 
-/// Ends claims whose leases have expired, and returns how many. Does nothing if that was just done, or right after an outage of
-/// the database.
+/// Ends claims whose leases have expired, and returns how many. Does nothing if that was just done, or right
+/// after an outage of the database.
 pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u64, PgError> {
     if !inner.work.has_been_up_for(OUTAGE_GRACE_PERIOD)
         || !inner.write_health.is_past_grace_period(inner.ports.clock.instant())
@@ -157,7 +160,8 @@ pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u6
     Ok(u64::try_from(expired).unwrap_or(0))
 }
 
-/// Consumers cannot extend their leases while the database or all nodes are away. A node does not know whether the others were.
+/// Consumers cannot extend their leases while the database or all nodes are away. A node does not know
+/// whether the others were.
 async fn extend_leases_once(inner: &Inner, deadline: Instant) -> Result<(), PgError> {
     if !inner.lease_scanner.resume() {
         return Ok(());
@@ -247,7 +251,8 @@ fn claimed_columns() -> String {
     )
 }
 
-/// Runs a claiming statement. Its column `ordinal` is the position in `leases`, counted from 1, of the message's lease.
+/// Runs a claiming statement. Its column `ordinal` is the position in `leases`, counted from 1, of the
+/// message's lease.
 async fn grant(
     inner: &Inner,
     deadline: Instant,
@@ -266,7 +271,8 @@ async fn grant(
     Ok(saga_fence::filter(inner, claimed, deadline).await)
 }
 
-/// Runs a claiming statement in a transaction, so that the claims to release are known if the commit is not confirmed.
+/// Runs a claiming statement in a transaction, so that the claims to release are known if the commit is not
+/// confirmed.
 async fn run_in_transaction(
     inner: &Inner,
     deadline: Instant,
@@ -299,8 +305,8 @@ async fn run_in_transaction(
     }
 }
 
-/// Reads a claimed message. `lease_end` is counted from before the request, so the lease never ends later on this node than in
-/// the database.
+/// Reads a claimed message. `lease_end` is counted from before the request, so the lease never ends later on
+/// this node than in the database.
 fn read_claimed(row: &PgRow, lease_end: Timestamp) -> Result<Claimed, PgError> {
     let message = messages::read(row)?;
     let claim = Claim {

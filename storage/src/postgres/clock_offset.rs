@@ -1,11 +1,12 @@
-//! The offset between the cluster's time and the database's clock. The hub passes and gets all times in the cluster's time. But
-//! the database decides by its own clock when a message is due and when it ends, and notes what happens by that clock, too. Those
-//! times are converted when they are written or read.
+//! The offset between the cluster's time and the database's clock. The hub passes and gets all times in the
+//! cluster's time. But the database decides by its own clock when a message is due and when it ends, and
+//! notes what happens by that clock, too. Those times are converted when they are written or read.
 
 use hub_core::time::{Moment, Timestamp};
 
-/// A smaller difference between the database's clock and the true date does not count, in milliseconds. Otherwise, times would
-/// change a little with the speed of each answer. `insert.sql` and `expire_leases.sql` contain the same limit.
+/// A smaller difference between the database's clock and the true date does not count, in milliseconds.
+/// Otherwise, times would change a little with the speed of each answer. `insert.sql` and `expire_leases.sql`
+/// contain the same limit.
 const MIN_OFFSET_MS: i64 = 1_000;
 
 /// How far the cluster's time is ahead of the true date, in milliseconds: see [`Moment`].
@@ -18,8 +19,9 @@ pub(super) const fn cluster_lead(now: Moment) -> i64 {
 pub(super) struct ClockOffset(i64);
 
 impl ClockOffset {
-    /// `before` and `after` are this node's clock around a statement that read `there` from the database's clock. The statement
-    /// may have waited before or after that, so only what neither of them explains is a difference between the clocks.
+    /// `before` and `after` are this node's clock around a statement that read `there` from the database's
+    /// clock. The statement may have waited before or after that, so only what neither of them explains is a
+    /// difference between the clocks.
     pub(super) const fn measure(before: Moment, database_time: Timestamp, after: Moment) -> Self {
         let max_offset = database_time.as_millis().saturating_sub(before.date.as_millis());
         let min_offset = database_time.as_millis().saturating_sub(after.date.as_millis());

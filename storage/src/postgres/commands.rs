@@ -1,5 +1,6 @@
-//! Commands on one message: cancel, replay, discard, and the ack of a dead letter. Each is one transaction on the locked rows of
-//! the message. It carries a request id, so if its outcome is unknown it can be repeated with the same result.
+//! Commands on one message: cancel, replay, discard, and the ack of a dead letter. Each is one transaction on
+//! the locked rows of the message. It carries a request id, so if its outcome is unknown it can be repeated
+//! with the same result.
 
 use std::time::{Duration, Instant};
 
@@ -29,8 +30,8 @@ pub(super) const LOCK_MESSAGE: &str = "SELECT m.status, m.may_have_arrived OR EX
      m.attempt, m.error_message, m.ordering_key IS NOT NULL AS has_ordering_key, \
      hub_millis(m.expires_at) AS expires_at, hub_millis(hub_now()) AS now FROM messages m WHERE m.id = $1 FOR UPDATE";
 
-/// Removes a claim whose lease has expired; it is unknown what its owner did. `$2` is the [`ClockOffset`], and `$3` the
-/// error of a consumer's lease.
+/// Removes a claim whose lease has expired; it is unknown what its owner did. `$2` is the [`ClockOffset`],
+/// and `$3` the error of a consumer's lease.
 pub(super) const EXPIRE_LEASE: &str = "WITH noted AS (INSERT INTO attempts (id, number, node, started_at, duration_ms, outcome, error_class) \
       SELECT d.id, d.attempt, d.owner, d.claimed_at - $2::int8 * interval '1 millisecond', \
        hub_millis(d.lease_end) - hub_millis(d.claimed_at), 'no_answer', 'lease_expired' FROM deliveries d \

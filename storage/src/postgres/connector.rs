@@ -1,4 +1,5 @@
-//! Opens connections to the hub's current database: chooses among the hosts of the URL, and verifies the server.
+//! Opens connections to the hub's current database: chooses among the hosts of the URL, and verifies the
+//! server.
 
 use std::cmp::Reverse;
 use std::io;
@@ -169,7 +170,8 @@ impl Connector {
         best.map(|best| best.connection)
     }
 
-    /// Stays with the host that was chosen last while that has the marker. Otherwise, compares all that respond.
+    /// Stays with the host that was chosen last while that has the marker. Otherwise, compares all that
+    /// respond.
     async fn choose_host(&self, url: &DatabaseUrl) -> sqlx::Result<Candidate> {
         let chosen = self.state.lock().chosen;
         let mut attempts = FuturesUnordered::new();

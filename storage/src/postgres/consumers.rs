@@ -22,8 +22,8 @@ use crate::rabbitmq::RowClaimRequest;
 
 pub(super) const ACK: &str = include_str!("sql/ack.sql");
 
-/// Messages of a target that have had more retries than they may. An expired lease leaves its message at the front of the queue, so
-/// this reads no further.
+/// Messages of a target that have had more retries than they may. An expired lease leaves its message at the
+/// front of the queue, so this reads no further.
 pub(super) const EXHAUSTED: &str = "SELECT f.id FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL ( \
       SELECT d.id, d.retry_count, d.error_message FROM deliveries d WHERE d.target = $1 AND d.priority = level.priority \
       AND d.owner IS NULL AND d.due > '-infinity' AND d.due <= (SELECT hub_now()) ORDER BY d.due LIMIT 1000) AS f \
@@ -75,7 +75,8 @@ impl ConsumerQueue for Store {
 
     async fn ack(&self, acks: Vec<Ack>, deadline: Instant) -> Result<Vec<AckOutcome>, StoreError> {
         let inner = self.inner();
-        // Sorted by id, so that two statements never deadlock. If a message appears twice, the first ack counts.
+        // Sorted by id, so that two statements never deadlock. If a message appears twice, the first ack
+        // counts.
         let by_id: BTreeMap<MessageId, &Ack> = acks.iter().rev().map(|ack| (ack.message, ack)).collect();
         let sorted: Vec<&Ack> = by_id.into_values().collect();
         let query = |shard, charset: Charset| {

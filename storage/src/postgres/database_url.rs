@@ -1,4 +1,5 @@
-//! Parses a connection URL as libpq and SQLAlchemy write it. No error repeats the URL, which may hold a password.
+//! Parses a connection URL as libpq and SQLAlchemy write it. No error repeats the URL, which may hold a
+//! password.
 
 use std::net::Ipv6Addr;
 use std::time::Duration;
@@ -155,7 +156,8 @@ impl Parameters {
     }
 }
 
-/// libpq takes `+` literally, unlike SQLAlchemy. In `options`, it can only mean the space between two arguments.
+/// libpq takes `+` literally, unlike SQLAlchemy. In `options`, it can only mean the space between two
+/// arguments.
 fn keep_plus_signs(query: &str) -> String {
     let escape =
         |pair: &str| if pair.starts_with("options") { pair.to_owned() } else { pair.replace('+', "%2B") };

@@ -13,8 +13,8 @@ use super::error::PgError;
 use super::inner::Inner;
 use super::row;
 
-/// Dead letters, newest first: all, or those for one target. As in [`super::list`], bounds and order are those of the whole
-/// index, because the planner would otherwise choose another one.
+/// Dead letters, newest first: all, or those for one target. As in [`super::list`], bounds and order are
+/// those of the whole index, because the planner would otherwise choose another one.
 macro_rules! newest {
     () => {
         "SELECT e.id FROM endings e WHERE (e.status, e.id) >= ('dead_letter', '00000000-0000-0000-0000-000000000000') \
@@ -32,7 +32,8 @@ macro_rules! newest {
     };
 }
 
-/// The messages are found before they are grouped. Otherwise the planner may walk a whole index because of its order.
+/// The messages are found before they are grouped. Otherwise the planner may walk a whole index because of
+/// its order.
 macro_rules! groups {
     ($($target:literal)?) => {
         concat!(

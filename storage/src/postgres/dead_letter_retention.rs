@@ -11,14 +11,15 @@ use super::inner::Inner;
 use super::pool_handle::PoolHandle;
 use super::row;
 
-/// Measures the columns as they are stored. To measure the texts themselves, the server would have to decompress large ones.
+/// Measures the columns as they are stored. To measure the texts themselves, the server would have to
+/// decompress large ones.
 pub(super) const SELECT_SIZES: &str = "SELECT e.id, pg_column_size(m.content)::int8 + coalesce(pg_column_size(m.metadata_text), 0) AS bytes \
      FROM endings e JOIN messages m ON m.id = ANY (ARRAY[e.id]) \
      WHERE e.status = 'dead_letter' AND (e.target, e.id) >= ($1, '00000000-0000-0000-0000-000000000000') \
       AND (e.target, e.id) < ($1, $2::uuid) \
       AND (SELECT l.id FROM key_locks l WHERE l.id = e.id) IS NULL ORDER BY e.target DESC, e.id DESC LIMIT $3";
-/// Deletes those that died at least $3 milliseconds ago. No message is accepted after it has died, so the age limits the ids,
-/// too.
+/// Deletes those that died at least $3 milliseconds ago. No message is accepted after it has died, so the age
+/// limits the ids, too.
 pub(super) const DROP_OLDER: &str = concat!(
     "WITH old AS MATERIALIZED (SELECT e.id FROM endings e \
       WHERE (e.status, e.id) >= ('dead_letter', '00000000-0000-0000-0000-000000000000') \

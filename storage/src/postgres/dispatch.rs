@@ -1,4 +1,5 @@
-//! Passes stored messages on that a release or a promotion has made claimable: to the broker, or to this node's dispatcher.
+//! Passes stored messages on that a release or a promotion has made claimable: to the broker, or to this
+//! node's dispatcher.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -46,7 +47,8 @@ pub(super) async fn dispatch(inner: &Inner, queued: Vec<QueuedMessage>, deadline
     }
 }
 
-/// Publishes messages that are marked as being published by this node. Those for which the broker has no room follow later.
+/// Publishes messages that are marked as being published by this node. Those for which the broker has no room
+/// follow later.
 async fn publish(inner: &Inner, outbox: &dyn Outbox, due: Vec<Outgoing>, deadline: Instant) {
     let (outgoing, parked): (Vec<_>, Vec<_>) =
         due.into_iter().partition(|one| outbox.reserve(&one.target).is_some());

@@ -24,7 +24,8 @@ pub(super) enum PgError {
         /// The server's message.
         reason: String,
     },
-    /// The connection broke or time ran out after the statement was sent. It may or may not have been executed.
+    /// The connection broke or time ran out after the statement was sent. It may or may not have been
+    /// executed.
     #[error("the connection was lost during {during}: {reason}")]
     Indeterminate {
         /// What the hub was doing.
@@ -37,8 +38,9 @@ pub(super) enum PgError {
     Corrupt(String),
 }
 
-/// The server is shutting down, or was told to end this session. Work that had begun may still have been committed. The same goes
-/// for connection failures (class 08): poolers report their own failures that way, even after a commit.
+/// The server is shutting down, or was told to end this session. Work that had begun may still have been
+/// committed. The same goes for connection failures (class 08): poolers report their own failures that way,
+/// even after a commit.
 const SESSION_ENDED_CODES: [&str; 5] = ["08", "40003", "57P01", "57P02", "57P05"];
 /// Refusals that last until an operator changes something.
 const PERMANENT_CODES: [&str; 4] = ["42", "28", "3D", "26000"];
@@ -83,7 +85,8 @@ impl PgError {
         }
     }
 
-    /// The statement collided with another one (deadlock or serialization failure) and can simply be repeated.
+    /// The statement collided with another one (deadlock or serialization failure) and can simply be
+    /// repeated.
     pub(super) fn is_transaction_conflict(&self) -> bool {
         matches!(self.code(), Some("40001" | "40P01"))
     }
@@ -121,7 +124,8 @@ impl PgError {
         self.code().is_some_and(|code| code.starts_with("22") || code.starts_with("54"))
     }
 
-    /// The server refuses a row: one of its values, a constraint or a trigger. It may take the statement without that row.
+    /// The server refuses a row: one of its values, a constraint or a trigger. It may take the statement
+    /// without that row.
     pub(super) fn is_row_rejection(&self) -> bool {
         self.is_data_exception()
             || self.code().is_some_and(|code| code.starts_with("23") || code.starts_with("P0"))

@@ -119,8 +119,8 @@ async fn write(inner: &Inner, hold_ends: &HoldEnds, deadline: Instant) -> Result
         settle::execute_with_retry(inner, "releasing held messages", deadline, &mut unknown, query).await?;
     let ended: Vec<EndedHold> = rows.iter().map(read_ended_hold).collect::<Result<_, _>>()?;
     if unknown && inner.ports.outbox.is_some() {
-        // An earlier attempt released them, but its answer was lost, so it is not known which node publishes them. Have them
-        // looked for.
+        // An earlier attempt released them, but its answer was lost, so it is not known which node publishes
+        // them. Have them looked for.
         let reported: BTreeSet<Uuid> = ended.iter().map(|one| one.queued.message.id.0).collect();
         dispatch::park(inner, ids.into_iter().filter(|id| !reported.contains(id)).collect(), deadline).await;
     }

@@ -1,4 +1,5 @@
-//! What `tests/servers` needs of this module's private parts: the statements whose plans it checks, and the pool.
+//! What `tests/servers` needs of this module's private parts: the statements whose plans it checks, and the
+//! pool.
 
 use std::error::Error;
 use std::sync::{Arc, LazyLock};

@@ -1,5 +1,5 @@
-//! Ends key locks. A strict dead letter (`sql/finish.sql`) or a late ack (`sql/ack.sql`) leaves one, and its key gets no new head
-//! while it exists.
+//! Ends key locks. A strict dead letter (`sql/finish.sql`) or a late ack (`sql/ack.sql`) leaves one, and its
+//! key gets no new head while it exists.
 
 use std::time::Instant;
 
@@ -31,8 +31,8 @@ const UNLOCK_ACKED: &str = "DELETE FROM key_locks WHERE id = ANY ($1) AND attemp
 /// Lower than every other place. The list of a key keeps `i64::MIN` for its head.
 const FRONT_PLACE: i64 = i64::MIN + 1;
 
-/// Ends the lock of a dead letter, if it has one. The `successor`, which this transaction has put at the end of the key, then takes
-/// its place.
+/// Ends the lock of a dead letter, if it has one. The `successor`, which this transaction has put at the end
+/// of the key, then takes its place.
 pub(super) async fn unlock(
     connection: &mut PgConnection,
     dead: MessageId,

@@ -1,4 +1,5 @@
-//! Reads the table `messages` of a hub that this one replaces, for `store import`. All reads share one read-only snapshot.
+//! Reads the table `messages` of a hub that this one replaces, for `store import`. All reads share one
+//! read-only snapshot.
 
 use std::time::Instant;
 

@@ -162,8 +162,9 @@ impl ScanSql {
 
 /// Selects the next ids of the scan, each with whether the rest of the filter matches.
 ///
-/// Compares and sorts by the whole tuple `(key, id)`, because only the intended index has that order. If the query asked for
-/// one key sorted by id, and few rows had that key, the planner would use the primary key and scan all other rows.
+/// Compares and sorts by the whole tuple `(key, id)`, because only the intended index has that order. If the
+/// query asked for one key sorted by id, and few rows had that key, the planner would use the primary key and
+/// scan all other rows.
 pub(super) fn query(scan: &IndexScan, filter: &Filter, state: &ScanState) -> QueryBuilder<Postgres> {
     let ScanSql { prefix, id, tables, key } = ScanSql::for_walk(scan);
     let mut query = QueryBuilder::new(prefix);
@@ -200,8 +201,8 @@ fn push_conditions(scan: &IndexScan, filter: &Filter, query: &mut QueryBuilder<P
         };
         query.push(" AND ").push(column).push(" = ").push_bind(status.as_str());
     }
-    // No message type contains a control character. So U+0001 can replace U+0000, which PostgreSQL cannot store: it also finds
-    // nothing.
+    // No message type contains a control character. So U+0001 can replace U+0000, which PostgreSQL cannot
+    // store: it also finds nothing.
     let message_type = filter.message_type.as_deref().map(|text| text.replace('\0', "\u{1}"));
     let texts = [
         ("m.target_service", filter.target.as_ref().map(|name| name.as_str().to_owned())),
@@ -234,8 +235,8 @@ fn push_conditions(scan: &IndexScan, filter: &Filter, query: &mut QueryBuilder<P
     }
 }
 
-/// The open messages of an ordering key after the place `$3`, or from the head if that is null. The head gets the lowest place,
-/// because a concurrent write may have committed a lower one than its own.
+/// The open messages of an ordering key after the place `$3`, or from the head if that is null. The head gets
+/// the lowest place, because a concurrent write may have committed a lower one than its own.
 pub(super) const SELECT_KEY: &str = "SELECT d.id, $5::int8 AS place, d.bytes FROM deliveries d \
       WHERE d.target = $1 AND d.ordering_key = $2 AND d.own_due IS NULL AND $3::int8 IS NULL \
      UNION ALL SELECT l.id, $5, l.bytes FROM key_locks l WHERE l.target = $1 AND l.ordering_key = $2 AND $3 IS NULL \

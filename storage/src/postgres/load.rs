@@ -1,5 +1,6 @@
-//! Tracks how full the targets' backlogs are, as far as their limits require. The counters are read every second and adjusted
-//! by this node's own writes in between. Also tracks until when it is certain that no message of a target has waited too long.
+//! Tracks how full the targets' backlogs are, as far as their limits require. The counters are read every
+//! second and adjusted by this node's own writes in between. Also tracks until when it is certain that no
+//! message of a target has waited too long.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -15,11 +16,11 @@ use super::error::PgError;
 use super::pool_handle::PoolHandle;
 use super::row;
 
-/// A target counts as near a limit once less than this fraction of it is free. Its counters are then read before more messages
-/// are accepted.
+/// A target counts as near a limit once less than this fraction of it is free. Its counters are then read
+/// before more messages are accepted.
 const NEAR_LIMIT_DIVISOR: u64 = 5;
-/// The age of a target's first message is read again at the latest after this fraction of its limit, because another node may
-/// have released a claim on an older message.
+/// The age of a target's first message is read again at the latest after this fraction of its limit, because
+/// another node may have released a claim on an older message.
 const AGE_RECHECK_DIVISOR: u32 = 8;
 
 const ALL_LOADS: &str = "SELECT b.target, sum(b.depth)::int8 AS depth, sum(b.bytes)::int8 AS bytes, \
@@ -65,7 +66,8 @@ pub(super) struct ExactLoad {
 }
 
 impl ExactLoad {
-    /// Accepts one more message, or returns the limit that prevents it. Held messages do not count towards a backlog.
+    /// Accepts one more message, or returns the limit that prevents it. Held messages do not count towards a
+    /// backlog.
     pub(super) fn try_admit(&mut self, limits: &BacklogLimits, message: &NewMessage) -> Option<BacklogBound> {
         let more = message.bytes();
         let refused = limits.exceeded_bound(self.depth, self.bytes, more, self.age);
@@ -159,7 +161,8 @@ impl LoadTracker {
         Ok(loads)
     }
 
-    /// The limit on count or size that a message of `bytes` would exceed. Asks the database only near a limit.
+    /// The limit on count or size that a message of `bytes` would exceed. Asks the database only near a
+    /// limit.
     pub(super) async fn exceeded_bound(
         &self,
         pool: &PoolHandle,

@@ -54,8 +54,8 @@ async fn primary_since(inner: &Inner, deadline: Instant) -> Result<Option<Timest
     rows.first().map(|row| row::time(row, "since")).transpose()
 }
 
-/// Whether the database may have lost writes about this message that the control state does not know of. Every failover can lose
-/// those after the last marker, and a restart looks the same.
+/// Whether the database may have lost writes about this message that the control state does not know of.
+/// Every failover can lose those after the last marker, and a restart looks the same.
 pub(super) async fn may_lack_writes(inner: &Inner, message: MessageId, deadline: Instant) -> bool {
     let Some(marker) = inner.ports.control.as_ref().and_then(|control| control.marker()) else {
         return false;
@@ -87,7 +87,8 @@ impl MarkerStore for Store {
         let inner = self.inner();
         let now = inner.ports.clock.now();
 
-        // A marker without a predecessor may follow a loss that is not recorded yet. It must not hide when that began.
+        // A marker without a predecessor may follow a loss that is not recorded yet. It must not hide when
+        // that began.
         let complete_until = previous.map_or(Timestamp::EPOCH, |_| now);
         let query = sqlx::query(WRITE)
             .bind(marker.writer)
@@ -108,7 +109,8 @@ impl MarkerStore for Store {
             find(&pool.accepting_loss(), marker, deadline).await
         };
 
-        // Either can use up the deadline: the pool while it refuses the server, and a new connection while a pooler is full.
+        // Either can use up the deadline: the pool while it refuses the server, and a new connection while a
+        // pooler is full.
         tokio::select! {
             Ok(MarkerStatus::Present) = pooled => Ok(MarkerStatus::Present),
             found = on_any_server => found.map_err(PgError::into_read_error),

@@ -1,11 +1,13 @@
 //! The message store on PostgreSQL. Every hub writes to it and delivers from it; there is no leader.
 //!
-//! To start: call [`prepare`] until it succeeds or fails [for good](SetupError::is_permanent), then [`Options::build`], spawn
-//! `service.run(stop)`, and use the store. Connections are made when they are needed. While the server is away, calls fail with
-//! [`StoreError::Unavailable`](hub_core::port::StoreError), and work again when it is back.
+//! To start: call [`prepare`] until it succeeds or fails [for good](SetupError::is_permanent), then
+//! [`Options::build`], spawn `service.run(stop)`, and use the store. Connections are made when they are
+//! needed. While the server is away, calls fail with [`StoreError::Unavailable`](hub_core::port::StoreError),
+//! and work again when it is back.
 //!
-//! If the hub's role may not change the schema, run `message-hub migrate` as another role first. The hub's role then only needs
-//! to read and write the tables. Functions with the other role's rights create the partitions, a week ahead.
+//! If the hub's role may not change the schema, run `message-hub migrate` as another role first. The hub's
+//! role then only needs to read and write the tables. Functions with the other role's rights create the
+//! partitions, a week ahead.
 
 mod accept;
 mod archive;

@@ -52,8 +52,8 @@ pub struct Options {
 pub struct Ports {
     /// This node: the owner of its claims.
     pub node: NodeId,
-    /// This node's clock. All times that the store takes and returns are in the cluster's time. It converts those by which the
-    /// database decides, such as when a message is due, to the database's own clock.
+    /// This node's clock. All times that the store takes and returns are in the cluster's time. It converts
+    /// those by which the database decides, such as when a message is due, to the database's own clock.
     pub clock: Arc<dyn Clock>,
     /// Request ids and jitter.
     pub ids: Arc<dyn IdSource>,

@@ -28,10 +28,12 @@ pub struct DeadLetterNotice {
     pub reason: DeadReason,
 }
 
-/// The publisher of this node. If there is one, messages are not claimed on insert: each goes through its queue.
+/// The publisher of this node. If there is one, messages are not claimed on insert: each goes through its
+/// queue.
 pub trait Outbox: Send + Sync + 'static {
-    /// Asks whether this node can publish one more due message of `target`. If so, returns how long the sweeper leaves the
-    /// message alone (`publish_after`). `None`: the broker has no room, and the message follows later.
+    /// Asks whether this node can publish one more due message of `target`. If so, returns how long the
+    /// sweeper leaves the message alone (`publish_after`). `None`: the broker has no room, and the message
+    /// follows later.
     fn reserve(&self, target: &ServiceName) -> Option<Duration>;
     /// Reports that a message reserved with [`Self::reserve`] was not written, or already existed.
     fn cancel_reservation(&self, target: &ServiceName);

@@ -1,8 +1,8 @@
-//! The node's connections to the server, shared by all parts of the store. A connection is made when it is needed, kept while it
-//! works and is used, and dropped as soon as it fails.
+//! The node's connections to the server, shared by all parts of the store. A connection is made when it is
+//! needed, kept while it works and is used, and dropped as soon as it fails.
 //!
-//! While the server is unreachable, callers are refused at once, and one of them tries again every quarter of a second. While the
-//! server is busy or allows no further connection, callers queue for the existing ones.
+//! While the server is unreachable, callers are refused at once, and one of them tries again every quarter of
+//! a second. While the server is busy or allows no further connection, callers queue for the existing ones.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,8 +20,8 @@ use super::metrics::ConnectionMetrics;
 use super::session::{self, Isolation, Purpose, ServerId, SessionKind, StatementHost};
 use super::setup::{self, SetupError};
 
-/// Logins at a time. Each takes a new process of the server, and a busy server would end none of many before [`CONNECT_TIMEOUT`]
-/// is over.
+/// Logins at a time. Each takes a new process of the server, and a busy server would end none of many before
+/// [`CONNECT_TIMEOUT`] is over.
 const MAX_CONCURRENT_LOGINS: usize = 2;
 /// Time limit for making a connection. A busy server may need seconds for it.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -33,9 +33,11 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(250);
 const MIN_PURGE_INTERVAL: Duration = Duration::from_secs(1);
 /// An idle connection is closed after this time: the server has limited room, and other nodes may need it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Connections are closed at about this age, one by one, so that a node that starts while the server is full gets its share.
+/// Connections are closed at about this age, one by one, so that a node that starts while the server is full
+/// gets its share.
 const MAX_LIFETIME: Duration = Duration::from_secs(300);
-/// A connection in use is checked for the newest marker this often, and at once after a failover or an election.
+/// A connection in use is checked for the newest marker this often, and at once after a failover or an
+/// election.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// See the module.
@@ -189,7 +191,8 @@ impl PooledConnection {
             return Ok(self);
         };
 
-        // A connection that is closed within a transaction makes the pooler close that session, too, with the stray statements.
+        // A connection that is closed within a transaction makes the pooler close that session, too, with the
+        // stray statements.
         let (host, server) =
             with_deadline(during, deadline, session::begin_shared(&mut self.connection, &begin)).await?;
         if host != expected {
@@ -260,7 +263,8 @@ impl Pool {
         self.counts.logins.load(Ordering::Relaxed) < MAX_CONCURRENT_LOGINS
     }
 
-    /// Whether this caller may try to make a connection. While the server is full, one caller may every quarter of a second.
+    /// Whether this caller may try to make a connection. While the server is full, one caller may every
+    /// quarter of a second.
     fn may_connect(&self) -> bool {
         if !self.may_log_in() {
             return false;
@@ -278,7 +282,8 @@ impl Pool {
         may
     }
 
-    /// Returns an idle connection with this purpose, a new one, or the next that is returned. First come, first served.
+    /// Returns an idle connection with this purpose, a new one, or the next that is returned. First come,
+    /// first served.
     pub(super) async fn get(
         &self,
         purpose: Purpose,
@@ -312,7 +317,8 @@ impl Pool {
         }
     }
 
-    /// The cluster may have moved to another server since the connection was made, and this one may still take writes.
+    /// The cluster may have moved to another server since the connection was made, and this one may still
+    /// take writes.
     async fn verify(
         &self,
         mut pooled: PooledConnection,
@@ -475,7 +481,8 @@ impl Pool {
         self.purge();
     }
 
-    /// Drops the idle connections, because the server went away or became read-only. New ones may lead to another server.
+    /// Drops the idle connections, because the server went away or became read-only. New ones may lead to
+    /// another server.
     pub(super) fn purge(&self) {
         let now = self.now();
         let mut state = self.state.lock();

@@ -1,4 +1,5 @@
-//! One part of the store's access to the server: a limited number of concurrent statements over the node's connections.
+//! One part of the store's access to the server: a limited number of concurrent statements over the node's
+//! connections.
 //!
 //! A connection is reused only after a complete transaction, so it never holds half-finished work.
 
@@ -28,7 +29,8 @@ pub(super) struct PoolHandle {
     blocked: watch::Sender<Option<String>>,
 }
 
-/// A connection in use. If it is dropped without [`Self::finish`], it is closed, and an open transaction is rolled back.
+/// A connection in use. If it is dropped without [`Self::finish`], it is closed, and an open transaction is
+/// rolled back.
 pub(super) struct ConnectionGuard<'a> {
     handle: &'a PoolHandle,
     pooled: PooledConnection,
@@ -57,8 +59,8 @@ impl PoolHandle {
         self
     }
 
-    /// A connection of its own, for the leader to record a loss while all others are refused. It is a new one, because an old one
-    /// may lead to a server that is behind although another is not.
+    /// A connection of its own, for the leader to record a loss while all others are refused. It is a new
+    /// one, because an old one may lead to a server that is behind although another is not.
     pub(super) fn accepting_loss(&self) -> Self {
         Self::new(&Arc::new(self.pool.accepting_loss()), 1)
     }
@@ -241,8 +243,8 @@ impl ConnectionGuard<'_> {
         self.pooled.in_transaction
     }
 
-    /// Runs statements without arguments and commits them, in one round trip. So the server never waits for this node while it
-    /// holds their locks.
+    /// Runs statements without arguments and commits them, in one round trip. So the server never waits for
+    /// this node while it holds their locks.
     pub(super) async fn finish_with_script(
         mut self,
         during: &'static str,
@@ -261,8 +263,8 @@ impl ConnectionGuard<'_> {
         self.end_transaction("rolling back", "ROLLBACK").await
     }
 
-    /// Commits the open transaction if `result` is a success, and returns the connection. It is reused if the server answered,
-    /// even with a refusal.
+    /// Commits the open transaction if `result` is a success, and returns the connection. It is reused if the
+    /// server answered, even with a refusal.
     pub(super) async fn finish<T>(mut self, result: Result<T, PgError>) -> Result<T, PgError> {
         let result = match result {
             Ok(value) => self.end_transaction("committing", "COMMIT").await.map(|()| value),

@@ -1,4 +1,5 @@
-//! The position of a database in its own history, so that it can be matched with a backup of the rest of the hub.
+//! The position of a database in its own history, so that it can be matched with a backup of the rest of the
+//! hub.
 
 use std::time::Instant;
 
@@ -24,11 +25,13 @@ pub struct WalPosition {
     pub server: String,
     /// The time on its clock.
     pub clock: Timestamp,
-    /// The position in its write-ahead log, such as `1/4A7F20`, and the timeline; `None` if the server refuses to tell.
+    /// The position in its write-ahead log, such as `1/4A7F20`, and the timeline; `None` if the server
+    /// refuses to tell.
     pub wal: Option<(String, u32)>,
 }
 
-/// Connects and reads the position, until `deadline`. Everything committed before the call is before the position.
+/// Connects and reads the position, until `deadline`. Everything committed before the call is before the
+/// position.
 ///
 /// # Errors
 /// The database cannot report its position. This includes standbys.

@@ -100,8 +100,8 @@ async fn inspect(connection: &mut PgConnection, session: SessionKind) -> Result<
         .await
         .map_err(setup::setup_error)?;
 
-    // Other errors mean that the tables do not exist yet, or that this user may not read them. Its rights show that. They abort
-    // the transaction, so these reads come last.
+    // Other errors mean that the tables do not exist yet, or that this user may not read them. Its rights
+    // show that. They abort the transaction, so these reads come last.
     if let Err(half @ SetupError::UnfinishedCopy) = setup::check_no_unfinished_copy(connection).await {
         return Err(half);
     }
@@ -124,8 +124,8 @@ async fn inspect(connection: &mut PgConnection, session: SessionKind) -> Result<
     })
 }
 
-/// Returns why the server refuses messages, if it does. Makes a probe write, unless sessions of the hub are already blocked: it
-/// would only wait with them.
+/// Returns why the server refuses messages, if it does. Makes a probe write, unless sessions of the hub are
+/// already blocked: it would only wait with them.
 async fn write_problem(
     connector: &Connector,
     mut connection: PgConnection,

@@ -1,6 +1,7 @@
-//! Gives ordering keys their heads. Triggers mark each key that gains or loses a row (`0012_ordering_deliveries.sql`), so no writer
-//! locks a key. One task on each node processes the marks: after this node's keyed writes, and every second for those of nodes
-//! that died. The statement that ends a delivered head promotes its successor itself, which saves a round trip.
+//! Gives ordering keys their heads. Triggers mark each key that gains or loses a row
+//! (`0012_ordering_deliveries.sql`), so no writer locks a key. One task on each node processes the marks:
+//! after this node's keyed writes, and every second for those of nodes that died. The statement that ends a
+//! delivered head promotes its successor itself, which saves a round trip.
 
 use std::time::{Duration, Instant};
 
@@ -16,8 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Most marks in one statement.
 const MAX_MARKS: usize = 1_000;
 
-/// One node promotes at a time, and its next statement sees what the others did. Both are sent as one simple query, so the
-/// server never waits for a node while it holds the lock.
+/// One node promotes at a time, and its next statement sees what the others did. Both are sent as one simple
+/// query, so the server never waits for a node while it holds the lock.
 const LOCK: &str = "SELECT pg_advisory_xact_lock(4854, 4)";
 
 /// A request for a promotion. It is dropped when that has ended.
@@ -37,8 +38,9 @@ pub(super) fn promote_keys(publish_lease: &str) -> String {
     format!(include_str!("sql/promote_keys.sql"), publish_lease = publish_lease)
 }
 
-/// Waits until the keys of a committed write have their heads. That write must not time out because of this, so it waits for
-/// only half of the time that is left. If the promotion fails, the marks stay for the next one.
+/// Waits until the keys of a committed write have their heads. That write must not time out because of this,
+/// so it waits for only half of the time that is left. If the promotion fails, the marks stay for the next
+/// one.
 pub(super) async fn promote(inner: &Inner, deadline: Instant) {
     let (request, ended) = oneshot::channel();
     if inner.promotions.send(request).is_ok() {

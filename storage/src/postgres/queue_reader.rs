@@ -26,8 +26,8 @@ const IS_LATER: &str = "d.due > (SELECT hub_now()) AND d.due < '9999-01-01'";
 /// Behind the head of an ordering key.
 const IS_BEHIND: &str = "d.due >= '9999-01-01'";
 
-/// The waiting messages in a range of due times, as `w`. Looks up each priority, so that the index skips all others. The order
-/// keeps the planner from a bitmap scan, which reads the whole range before its first row.
+/// The waiting messages in a range of due times, as `w`. Looks up each priority, so that the index skips all
+/// others. The order keeps the planner from a bitmap scan, which reads the whole range before its first row.
 fn waiting(range: &str, limit: &str) -> String {
     format!(
         "generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (SELECT d.id, d.status, d.bytes, d.due FROM deliveries d \
@@ -95,8 +95,8 @@ pub(super) static PICK: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// The last count of each target's retries that are not due, and until when it is valid. No index tells them from scheduled
-/// messages, so a count reads all of both.
+/// The last count of each target's retries that are not due, and until when it is valid. No index tells them
+/// from scheduled messages, so a count reads all of both.
 #[derive(Default)]
 pub(super) struct LaterRetries(Mutex<HashMap<ServiceName, (BacklogSize, Instant)>>);
 

@@ -157,7 +157,8 @@ fn read_record(row: &PgRow, before: Moment, after: Moment) -> Result<Record, PgE
     })
 }
 
-/// The summaries of those of `ids` that exist. Deliveries depend on them, so they do not queue behind users' reads.
+/// The summaries of those of `ids` that exist. Deliveries depend on them, so they do not queue behind users'
+/// reads.
 pub(super) async fn summaries(
     inner: &Inner,
     ids: &[MessageId],

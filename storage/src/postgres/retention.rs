@@ -18,9 +18,11 @@ const DROP_PARTITIONS: &str = "SELECT hub_drop_partitions(hub_now() - $1 * inter
 
 /// How many messages one statement reads, unless it may delete more.
 const SCAN_ROWS: u32 = 10_000;
-/// What each statement that found nothing adds to the pause after its pass. Each pass reads an old backlog again.
+/// What each statement that found nothing adds to the pause after its pass. Each pass reads an old backlog
+/// again.
 const EMPTY_SCAN_PAUSE: Duration = Duration::from_millis(200);
-/// The pause between passes over the messages that have been old for an hour. Nearly all of those are dead letters.
+/// The pause between passes over the messages that have been old for an hour. Nearly all of those are dead
+/// letters.
 const OLDER_PASS_PAUSE: Duration = Duration::from_secs(600);
 const PARTITION_INTERVAL: Duration = Duration::from_secs(60);
 /// Below the lock timeout of the statements that wait for a compaction.
@@ -44,8 +46,8 @@ impl Default for Progress {
     }
 }
 
-/// Repeated passes over a range of ids. The end of a pass is fixed when it begins. Otherwise it would follow the new messages for
-/// ever, and never return to those that were not old yet.
+/// Repeated passes over a range of ids. The end of a pass is fixed when it begins. Otherwise it would follow
+/// the new messages for ever, and never return to those that were not old yet.
 #[derive(Default)]
 struct Passes {
     min_pause: Duration,

@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use super::error::PgError;
 
-/// Converts a duration to whole milliseconds for a statement. The maximum is about three thousand years, so that the database
-/// can add it to a time.
+/// Converts a duration to whole milliseconds for a statement. The maximum is about three thousand years, so
+/// that the database can add it to a time.
 pub(super) fn millis(duration: Duration) -> i64 {
     const MAX_MILLIS: i64 = 100_000_000_000_000;
     i64::try_from(duration.as_millis()).unwrap_or(MAX_MILLIS).min(MAX_MILLIS)

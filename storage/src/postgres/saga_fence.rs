@@ -1,5 +1,6 @@
-//! Keeps a database that went back in time from handing out the messages of sagas that have gone on since, or are stuck. Every
-//! claim of a stored message passes through here, for push and pull, with and without a broker.
+//! Keeps a database that went back in time from handing out the messages of sagas that have gone on since, or
+//! are stuck. Every claim of a stored message passes through here, for push and pull, with and without a
+//! broker.
 //!
 //! The messages of transactions need no fence: going back in time can only make them held again.
 

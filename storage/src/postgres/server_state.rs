@@ -1,4 +1,5 @@
-//! Tells the hub's current database from others that its URL may lead to, such as an old primary that has started again.
+//! Tells the hub's current database from others that its URL may lead to, such as an old primary that has
+//! started again.
 
 use hub_core::control::Marker;
 use sqlx::postgres::PgRow;
@@ -11,7 +12,8 @@ use super::timeline::Timeline;
 const SERVER_COLUMNS: &str = "pg_is_in_recovery() AS is_standby, \
      to_regclass('markers') IS NOT NULL AND to_regclass('database_id') IS NOT NULL AS has_tables";
 
-/// The name of a WAL file begins with the timeline. The control file shows a promotion only after the next checkpoint.
+/// The name of a WAL file begins with the timeline. The control file shows a promotion only after the next
+/// checkpoint.
 const TIMELINE: &str = "SELECT system_identifier, ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int8 \
      FROM pg_control_system()";
 
@@ -46,8 +48,8 @@ pub(super) enum WrongServer {
 }
 
 impl ServerState {
-    /// Prepares no statement, because the connection may lead to a pooler that has not been checked yet. The timeline is taken
-    /// from `known` if that is the same server.
+    /// Prepares no statement, because the connection may lead to a pooler that has not been checked yet. The
+    /// timeline is taken from `known` if that is the same server.
     pub(super) async fn read(
         connection: &mut PgConnection,
         marker: Option<Marker>,
@@ -64,7 +66,8 @@ impl ServerState {
 
         if server.try_get("has_tables")? {
             let select = AssertSqlSafe(select_markers(marker));
-            // Without a marker to check, the user may be one that cannot read the hub's tables, such as a relay's.
+            // Without a marker to check, the user may be one that cannot read the hub's tables, such as a
+            // relay's.
             let row = if marker.is_some() {
                 Some(connection.fetch_one(select).await?)
             } else {

@@ -18,13 +18,14 @@ use crate::throttle::throttle_delay;
 
 /// Interval between reads of the backlogs.
 const BACKLOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between searches for due messages and expired leases, extended by up to the same time. They find only the messages of
-/// nodes that had no slot for them or died; this node's own need no search.
+/// Interval between searches for due messages and expired leases, extended by up to the same time. They find
+/// only the messages of nodes that had no slot for them or died; this node's own need no search.
 const DUE_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between runs of the upkeep, which creates partitions and folds counters, extended by up to the same time.
+/// Interval between runs of the upkeep, which creates partitions and folds counters, extended by up to the
+/// same time.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
-/// Time limit for releasing unused claims, the backoff before a retry, and the limit when the node stops. If all fail, the leases
-/// expire by themselves.
+/// Time limit for releasing unused claims, the backoff before a retry, and the limit when the node stops. If
+/// all fail, the leases expire by themselves.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const RELEASE_BACKOFF: Duration = Duration::from_millis(500);
 const SHUTDOWN_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,8 +44,8 @@ impl Service {
         Self { inner, promotion_requests }
     }
 
-    /// Runs until `stop`. Messages that wait by then are still written, and settlements are accepted after it. Stop it once no
-    /// more messages are accepted.
+    /// Runs until `stop`. Messages that wait by then are still written, and settlements are accepted after
+    /// it. Stop it once no more messages are accepted.
     pub async fn run(self, stop: CancellationToken) {
         let Self { inner, promotion_requests } = self;
         let flushers = TaskTracker::new();
@@ -152,7 +153,8 @@ async fn run_maintenance(inner: &Inner) {
     }
 }
 
-/// Claims that are being released. Dropping them returns them to the signals, so that none is forgotten when the node stops.
+/// Claims that are being released. Dropping them returns them to the signals, so that none is forgotten when
+/// the node stops.
 struct ReleaseGuard<'a> {
     inner: &'a Inner,
     claims: Vec<UnusedClaim>,

@@ -1,14 +1,14 @@
 //! The settings under which the hub's statements run, whatever the server's defaults are.
 //!
-//! A pooler hands a server session from client to client, so a setting would be lost to the hub, and leak to others. There, each
-//! statement runs in a transaction that brings its own settings. A session that ends with its connection is set up once, which
-//! saves two round trips for each statement.
+//! A pooler hands a server session from client to client, so a setting would be lost to the hub, and leak to
+//! others. There, each statement runs in a transaction that brings its own settings. A session that ends with
+//! its connection is set up once, which saves two round trips for each statement.
 
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _};
 
-/// Every statement is planned once and should use indexes. But the server would scan a table that is still small, and keep that
-/// plan while the table grows, so such plans are disabled. Parallel plans are disabled, because starting a process takes longer
-/// than any of these statements.
+/// Every statement is planned once and should use indexes. But the server would scan a table that is still
+/// small, and keep that plan while the table grows, so such plans are disabled. Parallel plans are disabled,
+/// because starting a process takes longer than any of these statements.
 const SETTINGS: [&str; 9] = [
     "enable_seqscan = off",
     "enable_hashjoin = off",
@@ -21,12 +21,13 @@ const SETTINGS: [&str; 9] = [
     "timezone = 'UTC'",
 ];
 
-/// The value of `synchronous_commit`: a commit waits for the disks of the server and its synchronous standbys. The one stricter
-/// value stays.
+/// The value of `synchronous_commit`: a commit waits for the disks of the server and its synchronous
+/// standbys. The one stricter value stays.
 const DURABLE_COMMIT: &str =
     "CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END";
 
-/// The driver sends these parameters when it logs in. A pooler logs in by itself, and passes them on with `SET`, if at all.
+/// The driver sends these parameters when it logs in. A pooler logs in by itself, and passes them on with
+/// `SET`, if at all.
 const IS_DEDICATED: &str = "SELECT count(*) = 3 AND current_setting('application_name') LIKE 'message-hub%' FROM pg_settings \
      WHERE name IN ('application_name', 'DateStyle', 'TimeZone') AND source = 'client'";
 
@@ -55,10 +56,12 @@ impl SessionKind {
     }
 }
 
-/// Where the prepared statements of a connection to a pooler are: in one server session, or with a pooler that renames them (`None`).
+/// Where the prepared statements of a connection to a pooler are: in one server session, or with a pooler
+/// that renames them (`None`).
 ///
-/// The driver uses the same names on each connection. So if this changes, as when an operator turns the renaming off, a name may
-/// stand for another connection's statement. Each transaction therefore compares it before it runs anything.
+/// The driver uses the same names on each connection. So if this changes, as when an operator turns the
+/// renaming off, a name may stand for another connection's statement. Each transaction therefore compares it
+/// before it runs anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StatementHost(Option<i32>);
 
@@ -74,7 +77,8 @@ impl StatementHost {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ServerId(pub(super) i64);
 
-/// Runs the statements of [`begin_with_settings`], and asks in the same round trip where a pooler has put the transaction.
+/// Runs the statements of [`begin_with_settings`], and asks in the same round trip where a pooler has put the
+/// transaction.
 pub(super) async fn begin_shared(
     connection: &mut PgConnection,
     begin: &str,
@@ -85,8 +89,8 @@ pub(super) async fn begin_shared(
     Ok((StatementHost(row.try_get("statement_host")?), ServerId(row.try_get("server_id")?)))
 }
 
-/// What a connection is used for. It keeps its purpose if it can, because the server plans a statement once for each connection,
-/// which takes many times longer than running it.
+/// What a connection is used for. It keeps its purpose if it can, because the server plans a statement once
+/// for each connection, which takes many times longer than running it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// Writes new messages while their senders wait.
@@ -98,7 +102,8 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    /// When statements give up on a table that another session has locked. It is then certain that nothing was done.
+    /// When statements give up on a table that another session has locked. It is then certain that nothing
+    /// was done.
     pub(super) const fn lock_timeout(self) -> &'static str {
         match self {
             Self::Work => "0",
@@ -123,8 +128,8 @@ impl Isolation {
     }
 }
 
-/// Sets up a dedicated session for [`Purpose::Work`]. The server ends a statement soon after the node has closed its connection, if
-/// it can detect that (14 and newer, not on every system).
+/// Sets up a dedicated session for [`Purpose::Work`]. The server ends a statement soon after the node has
+/// closed its connection, if it can detect that (14 and newer, not on every system).
 pub(super) fn dedicated_settings() -> String {
     let settings = SETTINGS.join("; SET ");
     format!(
@@ -134,8 +139,8 @@ pub(super) fn dedicated_settings() -> String {
     )
 }
 
-/// Begins a transaction whose settings end with it. A node that freezes before its commit holds the locks of idempotency keys,
-/// which its senders repeat at other nodes, so the transaction may not idle for long.
+/// Begins a transaction whose settings end with it. A node that freezes before its commit holds the locks of
+/// idempotency keys, which its senders repeat at other nodes, so the transaction may not idle for long.
 pub(super) fn begin_with_settings(isolation: Isolation, purpose: Purpose) -> String {
     let begin = isolation.begin();
     let settings = SETTINGS.join("; SET LOCAL ");

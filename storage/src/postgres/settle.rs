@@ -122,7 +122,8 @@ fn finish_query(inner: &Inner, settlements: &[&Settlement], shard: i64, charset:
     attempts::bind(query, &attempt_rows(settlements, charset)).bind(dispatch::publish_lease(inner))
 }
 
-/// The statement for messages that wait again. `unused`: the claim of each settlement if they are released unused, else empty.
+/// The statement for messages that wait again. `unused`: the claim of each settlement if they are released
+/// unused, else empty.
 fn requeue_query(
     settlements: &[&Settlement],
     unused: &[UnusedClaim],
@@ -234,8 +235,8 @@ async fn settle_chunk(
     Ok(settlements.iter().map(|settlement| done.contains(&attempt_key(settlement))).collect())
 }
 
-/// Reports ended messages, and promotes their successors. Reads the columns `id`, `target`, `bytes` and `has_ordering_key`, and
-/// returns the ids.
+/// Reports ended messages, and promotes their successors. Reads the columns `id`, `target`, `bytes` and
+/// `has_ordering_key`, and returns the ids.
 pub(super) async fn on_ended(
     inner: &Inner,
     rows: &[PgRow],
@@ -272,8 +273,8 @@ fn publish_consumer_dead_letters(inner: &Inner, rows: &[PgRow]) -> Result<(), Pg
     Ok(())
 }
 
-/// Runs a statement that writes results. Only the refusal of a row is final: a result stays valid while an operator grants a
-/// missing right, for example.
+/// Runs a statement that writes results. Only the refusal of a row is final: a result stays valid while an
+/// operator grants a missing right, for example.
 async fn write_results<'q>(
     inner: &Inner,
     deadline: Instant,
@@ -307,8 +308,9 @@ pub(super) async fn release(
     Ok(())
 }
 
-/// Runs a statement, and repeats it while its outcome is unknown. It must not change anything twice. If the database cannot store
-/// a text for people, such as a target's answer, the text is sent in ASCII, so that at least the outcome is written.
+/// Runs a statement, and repeats it while its outcome is unknown. It must not change anything twice. If the
+/// database cannot store a text for people, such as a target's answer, the text is sent in ASCII, so that at
+/// least the outcome is written.
 pub(super) async fn execute_with_retry<'q>(
     inner: &Inner,
     during: &'static str,
@@ -357,7 +359,8 @@ async fn retry_loop<'q>(
     }
 }
 
-/// Finds settlements that an earlier statement has written, although its answer was lost. If that fails, the outcome is unknown.
+/// Finds settlements that an earlier statement has written, although its answer was lost. If that fails, the
+/// outcome is unknown.
 async fn already_settled(
     inner: &Inner,
     late: &[&Settlement],

@@ -23,8 +23,8 @@ pub(crate) const PARTITION_DAYS_AHEAD: i32 = 7;
 pub(crate) const MAKE_UPCOMING_PARTITIONS: &str =
     "SELECT hub_make_partitions(hub_now(), hub_now() + $1 * interval '1 day')";
 
-/// Whether the partitions of coming days can be created: by a function that runs with its owner's rights, or because the user has
-/// them.
+/// Whether the partitions of coming days can be created: by a function that runs with its owner's rights, or
+/// because the user has them.
 pub(super) const CAN_CREATE_PARTITIONS: &str = "SELECT coalesce((SELECT p.prosecdef AND has_function_privilege(p.oid, 'EXECUTE') FROM pg_proc p \
       WHERE p.oid = to_regprocedure('hub_make_partitions(timestamptz, timestamptz)')), false) \
      OR has_schema_privilege(current_schema(), 'CREATE') \
@@ -129,8 +129,9 @@ pub struct PreparedDatabase {
     pub copy: Option<Origin>,
 }
 
-/// Connects, checks the server, applies missing migrations (one hub at a time, under an advisory lock) and creates the partitions
-/// of the coming days. Writes nothing to a database that is up to date, so this also works while the server is read-only.
+/// Connects, checks the server, applies missing migrations (one hub at a time, under an advisory lock) and
+/// creates the partitions of the coming days. Writes nothing to a database that is up to date, so this also
+/// works while the server is read-only.
 ///
 /// # Errors
 /// See [`SetupError`]. Unless the error [is final](SetupError::is_permanent), the call may be repeated.
@@ -168,8 +169,8 @@ pub(super) async fn check_pooler(
 ) -> Result<SessionKind, SetupError> {
     let session = SessionKind::detect(connection).await.map_err(setup_error)?;
     if session == SessionKind::Shared {
-        // Both connections give their first statement the same name. Such a pooler either uses one server session, where the names
-        // collide, or changes between several, where a statement is missing.
+        // Both connections give their first statement the same name. Such a pooler either uses one server
+        // session, where the names collide, or changes between several, where a statement is missing.
         let mut other = connector.connect().await.map_err(setup_error)?;
         for connection in [connection, &mut other] {
             sqlx::query("SELECT 1").execute(connection).await.map_err(setup_error)?;
@@ -210,8 +211,8 @@ pub(super) async fn prepare_connection(
     if !sqlx::query_scalar(CAN_CREATE_PARTITIONS).fetch_one(&mut *connection).await.map_err(setup_error)? {
         tracing::warn!("{PARTITION_RIGHTS_HINT}; otherwise messages are refused after a week");
     }
-    // Without a partition for today, no message is accepted. If the server is read-only now, the partition is created with the
-    // next write.
+    // Without a partition for today, no message is accepted. If the server is read-only now, the partition is
+    // created with the next write.
     match make_upcoming_partitions(connection).await.map_err(setup_error) {
         Ok(()) => {}
         Err(error @ SetupError::Denied(_)) => return Err(error),
@@ -239,7 +240,8 @@ pub(super) async fn check_encoding(connection: &mut PgConnection) -> Result<(), 
     if found == "UTF8" { Ok(()) } else { Err(SetupError::Encoding { found }) }
 }
 
-/// Refuses a database with an unfinished copy. A hub must not use it, because the rest of the copy may still come.
+/// Refuses a database with an unfinished copy. A hub must not use it, because the rest of the copy may still
+/// come.
 pub(super) async fn check_no_unfinished_copy(connection: &mut PgConnection) -> Result<(), SetupError> {
     if has_unfinished_copy(connection).await.map_err(setup_error)? {
         Err(SetupError::UnfinishedCopy)

@@ -1,5 +1,5 @@
-//! Signals for this node's dispatcher: claims made with an insert, targets with due messages, and when to look again.
-//! The store's listener hears of due and ended messages here, too.
+//! Signals for this node's dispatcher: claims made with an insert, targets with due messages, and when to
+//! look again. The store's listener hears of due and ended messages here, too.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -15,7 +15,8 @@ use tokio::sync::Notify;
 #[derive(Clone)]
 pub(super) struct UnusedClaim {
     pub(super) claim: Claim,
-    /// When it was made, by the database's clock, if its commit was not confirmed: the next claim may have the same number.
+    /// When it was made, by the database's clock, if its commit was not confirmed: the next claim may have
+    /// the same number.
     pub(super) claimed_at: Option<Timestamp>,
 }
 

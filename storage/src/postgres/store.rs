@@ -58,7 +58,8 @@ impl Store {
         self.inner.write_health.partitions_run_out().then_some(PARTITION_RIGHTS_HINT)
     }
 
-    /// Whether the server accepts writes. Asks over a connection for work, or if all of them are in use, over one for reads.
+    /// Whether the server accepts writes. Asks over a connection for work, or if all of them are in use, over
+    /// one for reads.
     ///
     /// # Errors
     /// [`StoreError::Unavailable`]: it does not answer before `deadline`.

@@ -1,5 +1,5 @@
-//! The periodic sweep of expired and too old messages, old keys, and data past its retention. Every node sweeps, but skips
-//! rows that another is processing.
+//! The periodic sweep of expired and too old messages, old keys, and data past its retention. Every node
+//! sweeps, but skips rows that another is processing.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

@@ -35,7 +35,8 @@ impl Charset {
     }
 }
 
-/// Whether JSON text may contain something that `jsonb` rejects: an escape, or a number with an exponent or with many digits.
+/// Whether JSON text may contain something that `jsonb` rejects: an escape, or a number with an exponent or
+/// with many digits.
 pub(super) fn may_be_invalid_jsonb(json: &str) -> bool {
     let bytes = json.as_bytes();
     let escape = bytes.windows(2).any(|pair| pair == b"\\u");

@@ -1,7 +1,8 @@
 //! The timeline of a server, and how markers carry it to all nodes.
 //!
-//! A marker's writer is a UUID of version 8, whose layout is free. It begins with the timeline on which the marker was written. So
-//! the control state tells a former primary from a standby that was promoted too early, also after a restart of every node.
+//! A marker's writer is a UUID of version 8, whose layout is free. It begins with the timeline on which the
+//! marker was written. So the control state tells a former primary from a standby that was promoted too
+//! early, also after a restart of every node.
 
 use uuid::{Builder, Uuid, Version};
 

@@ -1,5 +1,5 @@
-//! The projection of transactions in the table `transactions`, for people who query the database. The hub itself bases no
-//! decision on it.
+//! The projection of transactions in the table `transactions`, for people who query the database. The hub
+//! itself bases no decision on it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -53,7 +53,8 @@ const RETAIN: &str = concat!(
 );
 const PRUNE: &str = "DELETE FROM transactions t USING (SELECT o.id FROM transactions o \
       WHERE o.finished_at < hub_now() - $1 * interval '1 millisecond' ORDER BY o.finished_at LIMIT $2) old WHERE t.id = old.id";
-/// The number of open transactions, whether any row is of a later state, and whether one row is as new as it was written.
+/// The number of open transactions, whether any row is of a later state, and whether one row is as new as it
+/// was written.
 const INSPECT: &str = concat!(
     "SELECT count(*) AS count, coalesce(bool_or((generation, revision) > ($2::int8, $1::int8)), false) AS superseded, \
       $3::uuid IS NULL OR EXISTS (SELECT 1 FROM transactions t WHERE t.id = $3 \

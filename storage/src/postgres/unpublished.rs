@@ -1,5 +1,5 @@
-//! Messages that a flush may have written for a broker without learning the outcome, so no node publishes them. They are
-//! found as soon as the database answers, without waiting until they are overdue.
+//! Messages that a flush may have written for a broker without learning the outcome, so no node publishes
+//! them. They are found as soon as the database answers, without waiting until they are overdue.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -9,8 +9,8 @@ use super::error::{PgError, execute_command, with_deadline};
 use super::inner::Inner;
 use super::row;
 
-/// Finds a session of the hub that waits for a standby, or for a lock on a table that messages are written to, and the
-/// session that holds the lock.
+/// Finds a session of the hub that waits for a standby, or for a lock on a table that messages are written
+/// to, and the session that holds the lock.
 const FIND_BLOCKER: &str = "SELECT current_setting('synchronous_standby_names') AS standbys, w.relation::regclass::text AS relation, \
      b.pid, b.usename::text AS usename, b.application_name, b.state, \
      floor(extract(epoch FROM clock_timestamp() - b.xact_start))::bigint AS seconds \
@@ -23,23 +23,25 @@ const FIND_BLOCKER: &str = "SELECT current_setting('synchronous_standby_names') 
      AND (a.wait_event = 'SyncRep' OR w.relation::regclass::text ~ '(messages|deliveries|idempotency|backlog|held)') \
      ORDER BY w.pid IS NOT NULL, b.application_name = 'message-hub', b.xact_start LIMIT 1";
 
-/// Writes a message and deletes it again. No other session sees it, but it needs everything that a real message needs. The
-/// delete statement contains the id as a literal, so that only today's partition is touched.
+/// Writes a message and deletes it again. No other session sees it, but it needs everything that a real
+/// message needs. The delete statement contains the id as a literal, so that only today's partition is
+/// touched.
 const PROBE_WRITE: &str = "DO $$ DECLARE one uuid := left(hub_id_at(hub_now())::text, 14) || right(gen_random_uuid()::text, 22); BEGIN \
      LOCK TABLE deliveries, backlog, idempotency, held IN ROW EXCLUSIVE MODE; \
      INSERT INTO messages (id, sender_service, target_service, message_type, content, created_at, priority, too_old_at) \
      VALUES (one, '', '', '', '0', hub_now(), 0, hub_now()); \
      EXECUTE format('DELETE FROM messages WHERE id = %L', one); END $$";
-/// The same with 64 KiB of incompressible data. After the disk was full, a small row that fits into a gap would prove
-/// nothing.
+/// The same with 64 KiB of incompressible data. After the disk was full, a small row that fits into a gap
+/// would prove nothing.
 const LARGE_PROBE_WRITE: &str = "DO $$ DECLARE one uuid := left(hub_id_at(hub_now())::text, 14) || right(gen_random_uuid()::text, 22); BEGIN \
      LOCK TABLE deliveries, backlog, idempotency, held IN ROW EXCLUSIVE MODE; \
      INSERT INTO messages (id, sender_service, target_service, message_type, content, created_at, priority, too_old_at) \
      SELECT one, '', '', '', to_json(string_agg(md5(random()::text), '')), hub_now(), 0, hub_now() FROM generate_series(1, 2048); \
      EXECUTE format('DELETE FROM messages WHERE id = %L', one); END $$";
 
-/// How many transactions have begun since the oldest one whose view of the data the server has to preserve. It removes no row of
-/// this database that was deleted since then. Vacuums do not hold up each other. Every user may read these columns.
+/// How many transactions have begun since the oldest one whose view of the data the server has to preserve.
+/// It removes no row of this database that was deleted since then. Vacuums do not hold up each other. Every
+/// user may read these columns.
 pub(super) const VACUUM_LAG: &str = "SELECT coalesce(greatest( \
       (SELECT max(greatest(age(a.backend_xid), age(a.backend_xmin))) FROM pg_stat_activity a \
        WHERE (a.datid IS NULL OR a.datname = current_database()) AND a.pid <> pg_backend_pid() \

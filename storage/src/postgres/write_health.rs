@@ -1,5 +1,5 @@
-//! Tracks whether messages can be written, and if not, why. The last real writes show that, or a small probe write if there are
-//! none. Writes that would hang are refused at once until a probe succeeds.
+//! Tracks whether messages can be written, and if not, why. The last real writes show that, or a small probe
+//! write if there are none. Writes that would hang are refused at once until a probe succeeds.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -69,7 +69,8 @@ impl Outage {
         if stopped {
             self.since.get_or_insert(now);
         } else if let Some(since) = self.since.take() {
-            // With a slow standby, short outages are frequent. If each brought the full grace, no lease would ever end.
+            // With a slow standby, short outages are frequent. If each brought the full grace, no lease would
+            // ever end.
             let grace = now.saturating_duration_since(since).min(OUTAGE_GRACE_PERIOD);
             self.grace_until = self.grace_until.max(Some(now + grace));
         }
@@ -81,7 +82,8 @@ impl Outage {
 }
 
 impl State {
-    /// Records whether the server can write anything at all. If it refuses only some writes, leases must still end.
+    /// Records whether the server can write anything at all. If it refuses only some writes, leases must
+    /// still end.
     fn update_outage(&mut self, now: Instant) {
         let is_full = |failure: &WriteFailure| {
             failure.out_of_resources && self.last_success.is_none_or(|at| at <= failure.at)

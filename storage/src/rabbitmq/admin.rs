@@ -51,8 +51,8 @@ impl Admin {
         tokio::time::timeout(CALL_TIMEOUT, super::server_version::version(&self.options)).await.ok()?
     }
 
-    /// Checks that the user may create, write to and read from queues of the prefix, by doing all three with a temporary
-    /// queue that belongs to this connection. `request_id` makes its name unique.
+    /// Checks that the user may create, write to and read from queues of the prefix, by doing all three with
+    /// a temporary queue that belongs to this connection. `request_id` makes its name unique.
     ///
     /// # Errors
     /// [`Error::Permission`] if one is not permitted.
@@ -60,8 +60,8 @@ impl Admin {
         diagnostics::run(&self.options, &self.connection, request_id).await
     }
 
-    /// Checks whether a policy drops unread messages: writes messages to a temporary queue, waits a second, and returns how many
-    /// are left and how many it wrote.
+    /// Checks whether a policy drops unread messages: writes messages to a temporary queue, waits a second,
+    /// and returns how many are left and how many it wrote.
     ///
     /// # Errors
     /// As [`Self::check_permissions`].
@@ -82,13 +82,15 @@ impl Admin {
         format!("rabbitmqctl list_queues -p '{vhost}' name effective_policy_definition")
     }
 
-    /// The contents of a service's queues. Also checks that existing queues have the arguments that this hub uses.
+    /// The contents of a service's queues. Also checks that existing queues have the arguments that this hub
+    /// uses.
     ///
     /// # Errors
     /// [`Error::Arguments`] if a queue exists with different arguments.
     pub async fn verify(&mut self, service: &ServiceName) -> Result<ServiceQueues, Error> {
         let found = self.inspect(service).await?;
-        // A passive declaration does not compare arguments. An active one does, and changes nothing if the queue exists.
+        // A passive declaration does not compare arguments. An active one does, and changes nothing if the
+        // queue exists.
         for (kind, _) in [(QueueKind::Work, found.work), (QueueKind::DeadLetter, found.dead)]
             .iter()
             .filter(|(_, depth)| depth.is_some())
@@ -130,8 +132,8 @@ impl Admin {
         ServiceQueues { service: service.clone(), work_name, work, dead_name, dead }
     }
 
-    /// Empties a queue and returns how many messages were in it; `None` if it does not exist. No messages are lost: within
-    /// half a minute the hub publishes those again that are still to be delivered.
+    /// Empties a queue and returns how many messages were in it; `None` if it does not exist. No messages are
+    /// lost: within half a minute the hub publishes those again that are still to be delivered.
     ///
     /// # Errors
     /// The broker fails or does not permit it.

@@ -81,12 +81,14 @@ impl Shared {
                 // This node does not consume the queue yet: let the dispatcher ask for it.
                 self.signals.notify_due(&batch.target);
             }
-            // The service holds the receiver for as long as it runs. After that, the sweepers of other nodes find the rows.
+            // The service holds the receiver for as long as it runs. After that, the sweepers of other nodes
+            // find the rows.
             drop(self.envelopes.send(Envelope { payload: Payload::Work(batch), deadline }));
         }
     }
 
-    /// Publishes messages whose rows this node has leased for publishing without asking flow control for each.
+    /// Publishes messages whose rows this node has leased for publishing without asking flow control for
+    /// each.
     pub(super) fn publish_unreserved(&self, messages: Vec<Outgoing>) {
         for message in &messages {
             self.flow_control.force_reserve(&message.target, 1);
@@ -94,8 +96,8 @@ impl Shared {
         self.publish_reserved(messages);
     }
 
-    /// Records that rows of the target are parked. Call this only after they are written, or a search for them may come too
-    /// early and find none.
+    /// Records that rows of the target are parked. Call this only after they are written, or a search for
+    /// them may come too early and find none.
     pub(super) fn notify_parked(&self, target: &ServiceName) {
         self.flow_control.mark_parked(target);
         self.refill.notify_one();

@@ -1,5 +1,5 @@
-//! The consumers of one connection, each on its own channel, and their deliveries that are not acknowledged yet. A problem
-//! with one queue ends only its channel.
+//! The consumers of one connection, each on its own channel, and their deliveries that are not acknowledged
+//! yet. A problem with one queue ends only its channel.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -164,8 +164,8 @@ impl ConsumerChannels {
         }
     }
 
-    /// Records that the channel of a consumer has failed. It takes no more acknowledgements, and the broker delivers its
-    /// envelopes again. Returns whether other consumers shared the channel.
+    /// Records that the channel of a consumer has failed. It takes no more acknowledgements, and the broker
+    /// delivers its envelopes again. Returns whether other consumers shared the channel.
     pub(super) fn on_channel_failed(&mut self, consumer_id: u64) -> bool {
         self.consumers.remove(&consumer_id).is_some_and(|consumer| consumer.shared)
     }

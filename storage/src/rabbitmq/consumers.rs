@@ -143,7 +143,8 @@ impl Consumers {
             session.changing.insert(target.clone());
             let change = async move {
                 let changed = async {
-                    // The broker closes a connection that starts or stops consuming a queue that does not answer.
+                    // The broker closes a connection that starts or stops consuming a queue that does not
+                    // answer.
                     topology.recheck(QueueKind::Work, &target).await?;
                     if let Some(old) = old {
                         old.run().await?;
@@ -202,7 +203,8 @@ impl Consumers {
                 let is_active =
                     session.active.get(&target).is_some_and(|active| active.consumer_id == consumer_id);
                 if is_active && !session.changing.contains(&target) {
-                    // The broker ended it because the queue was deleted. It is created again if it is still wanted.
+                    // The broker ended it because the queue was deleted. It is created again if it is still
+                    // wanted.
                     session.active.remove(&target);
                     self.shared.buffers.mark_changed(&target);
                 }

@@ -21,8 +21,8 @@ pub struct QueueDepth {
     pub consumers: u32,
 }
 
-/// The arguments of a queue. Both kinds are replicated and bounded. A full work queue refuses messages, so that the store
-/// keeps the excess. A full dead-letter queue drops the oldest, which the store still has.
+/// The arguments of a queue. Both kinds are replicated and bounded. A full work queue refuses messages, so
+/// that the store keeps the excess. A full dead-letter queue drops the oldest, which the store still has.
 fn arguments(options: &Options, kind: QueueKind) -> FieldTable {
     let (length, overflow) = match kind {
         QueueKind::Work => (options.window, "reject-publish"),

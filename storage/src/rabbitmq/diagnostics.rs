@@ -21,7 +21,8 @@ const MAX_DEPTH_POLLS: u32 = 5;
 /// The broker removes a queue that was left behind after this many milliseconds.
 const QUEUE_EXPIRY_MS: i64 = 60_000;
 
-/// Creates a queue, writes to it and reads from it. Its name cannot clash with that of a service or of another check.
+/// Creates a queue, writes to it and reads from it. Its name cannot clash with that of a service or of
+/// another check.
 ///
 /// # Errors
 /// [`Error::Permission`] names the operation that is not permitted.
@@ -41,8 +42,8 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Writes messages to a queue of the same type as the hub's, which nothing reads, and waits a moment. Returns how many are left,
-/// because a policy may drop some, and how many it wrote.
+/// Writes messages to a queue of the same type as the hub's, which nothing reads, and waits a moment. Returns
+/// how many are left, because a policy may drop some, and how many it wrote.
 ///
 /// # Errors
 /// As [`run`].
@@ -90,8 +91,8 @@ async fn declare_temporary(channel: &Channel, queue: &str) -> lapin::Result<()> 
     channel.queue_declare(queue.into(), own, arguments).await.map(drop)
 }
 
-/// Creates a queue of the type of the hub's queues, because a policy can apply to one type alone. Such a queue outlives the
-/// connection, so the broker removes it if this process does not.
+/// Creates a queue of the type of the hub's queues, because a policy can apply to one type alone. Such a
+/// queue outlives the connection, so the broker removes it if this process does not.
 async fn declare_replicated(channel: &Channel, queue: &str) -> lapin::Result<()> {
     let durable = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
     let mut arguments = FieldTable::default();

@@ -1,5 +1,6 @@
-//! Envelopes: what the hub sends to the broker. An envelope carries routing data, and either the ids of one or more messages to
-//! deliver, or the id of a dead letter and its reason. It never carries the content of a message.
+//! Envelopes: what the hub sends to the broker. An envelope carries routing data, and either the ids of one
+//! or more messages to deliver, or the id of a dead letter and its reason. It never carries the content of a
+//! message.
 
 use std::collections::HashMap;
 use std::time::Instant;

@@ -79,8 +79,8 @@ impl Error {
         }
     }
 
-    /// Whether the error concerns a single queue, which cannot be used until an operator changes something. Other queues
-    /// still work.
+    /// Whether the error concerns a single queue, which cannot be used until an operator changes something.
+    /// Other queues still work.
     pub(super) const fn is_queue_error(&self) -> bool {
         self.is_permanent() || matches!(self, Self::Limit(_) | Self::QueueUnavailable { .. })
     }

@@ -1,5 +1,5 @@
-//! Decides when this node claims from the store instead of waiting for the broker. The claim of a row makes a delivery exclusive,
-//! so both ways can be used at once.
+//! Decides when this node claims from the store instead of waiting for the broker. The claim of a row makes a
+//! delivery exclusive, so both ways can be used at once.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use super::queue_name::QueueKind;
 use crate::throttle::throttle_delay;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A message that has been due for this long may never come from the broker, even if that seems healthy: it may hang, have lost the
-/// id, or have given it to a node that cannot reach the store.
+/// A message that has been due for this long may never come from the broker, even if that seems healthy: it
+/// may hang, have lost the id, or have given it to a node that cannot reach the store.
 const MAX_BROKER_DELAY: Duration = Duration::from_secs(5);
 
 impl Shared {

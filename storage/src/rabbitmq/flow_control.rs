@@ -1,8 +1,10 @@
-//! Estimates how many messages of each target are in the broker, and so whether there is room for more. Pure logic.
+//! Estimates how many messages of each target are in the broker, and so whether there is room for more. Pure
+//! logic.
 //!
-//! For each target it knows the queue's depth at the last check, and what it has published and consumed since. This is an
-//! estimate, because other nodes do the same at the same time, and the queue counts envelopes, each of which may contain
-//! several ids. The queue itself has the same limit, in envelopes, and refuses the excess.
+//! For each target it knows the queue's depth at the last check, and what it has published and consumed
+//! since. This is an estimate, because other nodes do the same at the same time, and the queue counts
+//! envelopes, each of which may contain several ids. The queue itself has the same limit, in envelopes, and
+//! refuses the excess.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -46,7 +48,8 @@ impl FlowControl {
         Self { limit, state: Mutex::default() }
     }
 
-    /// Allows or stops publishing for all targets, depending on whether the broker can be reached and accepts messages.
+    /// Allows or stops publishing for all targets, depending on whether the broker can be reached and accepts
+    /// messages.
     pub(super) fn set_open(&self, open: bool) {
         self.state.lock().open = open;
     }
@@ -56,8 +59,8 @@ impl FlowControl {
         self.state.lock().open
     }
 
-    /// Reserves room for one message, if there is any. While older messages are parked, half of the room is reserved for
-    /// them.
+    /// Reserves room for one message, if there is any. While older messages are parked, half of the room is
+    /// reserved for them.
     pub(super) fn try_reserve(&self, target: &ServiceName) -> bool {
         let mut state = self.state.lock();
         if !state.open {
@@ -76,7 +79,8 @@ impl FlowControl {
         fits
     }
 
-    /// Reserves room for `count` messages, even above the limit, because their rows are already marked as being published.
+    /// Reserves room for `count` messages, even above the limit, because their rows are already marked as
+    /// being published.
     pub(super) fn force_reserve(&self, target: &ServiceName, count: u32) {
         let mut state = self.state.lock();
         let window = state.windows.entry(target.clone()).or_default();
@@ -123,9 +127,9 @@ impl FlowControl {
         }
     }
 
-    /// Updates the estimate with the queue's actual depth. It may include messages that are still pending here. Counting them
-    /// twice would park messages for which there is room, so they are subtracted; if there is no room, the queue refuses
-    /// them.
+    /// Updates the estimate with the queue's actual depth. It may include messages that are still pending
+    /// here. Counting them twice would park messages for which there is room, so they are subtracted; if
+    /// there is no room, the queue refuses them.
     pub(super) fn set_depth(&self, target: &ServiceName, depth: u32) {
         let mut state = self.state.lock();
         match state.windows.get_mut(target) {

@@ -1,4 +1,5 @@
-//! Problems with the broker, as shown to operators: why there is no connection, and which queues cannot be used.
+//! Problems with the broker, as shown to operators: why there is no connection, and which queues cannot be
+//! used.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,7 +8,8 @@ use parking_lot::Mutex;
 
 use super::error::{Error, chain};
 
-/// A connection that fails soon after it was made is not healthy, so the cause of the last failure is reported for this long.
+/// A connection that fails soon after it was made is not healthy, so the cause of the last failure is
+/// reported for this long.
 const FAILURE_REPORT_WINDOW: Duration = Duration::from_secs(10);
 /// Maximum number of queues named at once.
 const MAX_REPORTED_QUEUES: usize = 3;

@@ -1,15 +1,17 @@
 //! RabbitMQ as the delivery queue in front of a store that keeps the rows.
 //!
-//! The row is the outbox. The broker carries only ids and routing data, and its copy can be made again at any time. A message
-//! takes this path: the store writes its row, and this node leases it for publishing ([`PublisherHandle`]); `publisher` sends it
-//! to the queue of its target and waits for the broker's confirmation, while `flow_control` limits the number of each target's
-//! messages in the broker; `consumers` take it off the queue and put it in a buffer (`prefetch`); the dispatcher asks [`Queue`]
-//! for it, which claims its row; once its attempt is settled, it is acknowledged. Nothing is ever returned to the broker: a
-//! message that cannot be delivered now is *parked* in its row, and `sweeper` publishes it again, as it does with messages that
-//! the broker has lost. While the broker does not carry ids, the queue claims from the store (`fallback`).
+//! The row is the outbox. The broker carries only ids and routing data, and its copy can be made again at any
+//! time. A message takes this path: the store writes its row, and this node leases it for publishing
+//! ([`PublisherHandle`]); `publisher` sends it to the queue of its target and waits for the broker's
+//! confirmation, while `flow_control` limits the number of each target's messages in the broker; `consumers`
+//! take it off the queue and put it in a buffer (`prefetch`); the dispatcher asks [`Queue`] for it, which
+//! claims its row; once its attempt is settled, it is acknowledged. Nothing is ever returned to the broker: a
+//! message that cannot be delivered now is *parked* in its row, and `sweeper` publishes it again, as it does
+//! with messages that the broker has lost. While the broker does not carry ids, the queue claims from the
+//! store (`fallback`).
 //!
-//! Build them in this order: [`Options::build`], the store with [`Broker::publisher_handle`], [`Broker::attach`]; run the
-//! [`Service`].
+//! Build them in this order: [`Options::build`], the store with [`Broker::publisher_handle`],
+//! [`Broker::attach`]; run the [`Service`].
 
 pub mod admin;
 pub mod bridge;

@@ -27,16 +27,17 @@ pub struct Options {
     pub authorities: Option<String>,
     /// The first part of the names of all queues.
     pub prefix: Prefix,
-    /// Maximum number of envelopes of one target in the broker, and approximately of ids; the rest waits in the store. Default
-    /// 2,000. The queues are declared with this value, so all hubs that share a broker and a prefix must use the same one.
+    /// Maximum number of envelopes of one target in the broker, and approximately of ids; the rest waits in
+    /// the store. Default 2,000. The queues are declared with this value, so all hubs that share a broker and
+    /// a prefix must use the same one.
     pub window: u32,
     /// Maximum number of dead letters in one dead-letter queue; the oldest are dropped first. Default 10,000.
     pub max_dead_letters: u32,
-    /// Minimum prefetch of a target on this node; default 10. The node prefetches twice the number of concurrent
-    /// deliveries if that is more.
+    /// Minimum prefetch of a target on this node; default 10. The node prefetches twice the number of
+    /// concurrent deliveries if that is more.
     pub min_prefetch: u16,
-    /// Prefetched messages that this node cannot use, because their target is paused or the node is busy, are returned after
-    /// this time. Default 15 s.
+    /// Prefetched messages that this node cannot use, because their target is paused or the node is busy, are
+    /// returned after this time. Default 15 s.
     pub prefetch_idle_timeout: Duration,
 }
 
@@ -82,7 +83,8 @@ pub(super) fn parse_uri(url: &ServerUrl) -> Result<AMQPUri, Error> {
     if let Some(Host::Ipv6(address)) = host.as_ref().and_then(Url::host) {
         uri.authority.host = address.to_string();
     }
-    // Python's clients read `amqp://host/` as the default virtual host, and the client library as one without a name.
+    // Python's clients read `amqp://host/` as the default virtual host, and the client library as one without
+    // a name.
     if uri.vhost.is_empty() {
         "/".clone_into(&mut uri.vhost);
     }
@@ -100,7 +102,8 @@ pub struct Ports {
     pub ids: Arc<dyn IdSource>,
     /// Where metrics are registered.
     pub metrics: prometheus::Registry,
-    /// The services that the hub pushes to. Each has its queues, and this node consumes them while the service may be called.
+    /// The services that the hub pushes to. Each has its queues, and this node consumes them while the
+    /// service may be called.
     pub services: Arc<dyn Fn() -> Vec<ServiceName> + Send + Sync>,
     /// Whether a target gets no queues, because it pulls its messages or is a topic.
     pub is_bypassed: Arc<dyn Fn(&ServiceName) -> bool + Send + Sync>,
@@ -118,7 +121,8 @@ pub enum BuildError {
 }
 
 impl Broker {
-    /// Creates the queue for a store that was built with this broker as its outbox, and the service that must run for it.
+    /// Creates the queue for a store that was built with this broker as its outbox, and the service that must
+    /// run for it.
     #[must_use]
     pub fn attach(self, rows: Arc<dyn OutboxStore>, store: Arc<dyn DeliveryQueue>) -> (Service, Queue) {
         let (shared, receivers) = self.into_parts();

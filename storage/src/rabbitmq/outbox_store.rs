@@ -1,9 +1,9 @@
 //! The interface that the RabbitMQ client needs from the store that keeps the rows.
 //!
-//! An open row without a claim is in one of two states. With a `publish_after`, a node holds a lease to publish it; once
-//! that time has passed, the broker's copy may be lost. Without one, the row is *parked*: it is not in the broker, because it
-//! is not due or because the broker already holds enough messages for its target. It is published when it is due and there is
-//! room.
+//! An open row without a claim is in one of two states. With a `publish_after`, a node holds a lease to
+//! publish it; once that time has passed, the broker's copy may be lost. Without one, the row is *parked*: it
+//! is not in the broker, because it is not due or because the broker already holds enough messages for its
+//! target. It is published when it is due and there is room.
 
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,9 @@
-//! Messages that the broker has delivered to this node and that are not acknowledged yet: waiting to be claimed, or claimed.
-//! Pure logic; the caller supplies the time.
+//! Messages that the broker has delivered to this node and that are not acknowledged yet: waiting to be
+//! claimed, or claimed. Pure logic; the caller supplies the time.
 //!
-//! A message waits in the prefetch buffer of its target until the dispatcher wants it; then it is held until its attempt is
-//! settled. It can be acknowledged only over the connection that delivered it: a new connection delivers it again.
+//! A message waits in the prefetch buffer of its target until the dispatcher wants it; then it is held until
+//! its attempt is settled. It can be acknowledged only over the connection that delivered it: a new
+//! connection delivers it again.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -29,8 +30,8 @@ pub(super) struct AckTag {
     pub(super) number: u64,
 }
 
-/// A message's position in a buffer. Keys sort in order of delivery. Priority is only a head start, so no message waits
-/// forever.
+/// A message's position in a buffer. Keys sort in order of delivery. Priority is only a head start, so no
+/// message waits forever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BufferKey {
     start: i64,
@@ -110,8 +111,8 @@ impl PrefetchBuffers {
         Self { min_prefetch, state: Mutex::default(), demand_changed: Notify::new() }
     }
 
-    /// Starts a new connection and returns its number. Waiting messages are delivered again over it, and nothing can be
-    /// acknowledged over the old one.
+    /// Starts a new connection and returns its number. Waiting messages are delivered again over it, and
+    /// nothing can be acknowledged over the old one.
     pub(super) fn next_epoch(&self) -> u64 {
         let mut state = self.state.lock();
         state.epoch += 1;
@@ -142,7 +143,8 @@ impl PrefetchBuffers {
         buffer.waiting.insert(key, tag)
     }
 
-    /// Takes the first messages. Records that the target is wanted, and how many messages it can use at a time.
+    /// Takes the first messages. Records that the target is wanted, and how many messages it can use at a
+    /// time.
     pub(super) fn take(&self, target: &ServiceName, count: u32, now: Instant) -> Vec<(BufferKey, AckTag)> {
         let mut state = self.state.lock();
         let State { buffers, changed, .. } = &mut *state;
@@ -169,8 +171,8 @@ impl PrefetchBuffers {
         taken
     }
 
-    /// Puts back a message that was taken but not claimed, unless the connection has changed. If the same message has arrived
-    /// again meanwhile, returns the tag to acknowledge.
+    /// Puts back a message that was taken but not claimed, unless the connection has changed. If the same
+    /// message has arrived again meanwhile, returns the tag to acknowledge.
     pub(super) fn put_back(
         &self,
         target: &ServiceName,
@@ -181,8 +183,8 @@ impl PrefetchBuffers {
         if is_old { None } else { self.push(target, key, tag, now) }
     }
 
-    /// Records that a taken message was claimed. Returns the tag of an earlier, expired claim on the same message, to
-    /// acknowledge it. A message that was claimed past the broker has no `tag`.
+    /// Records that a taken message was claimed. Returns the tag of an earlier, expired claim on the same
+    /// message, to acknowledge it. A message that was claimed past the broker has no `tag`.
     pub(super) fn mark_claimed(
         &self,
         claim: &Claim,
@@ -204,8 +206,8 @@ impl PrefetchBuffers {
         old.and_then(|old| old.tag)
     }
 
-    /// Records that an attempt has ended. Returns its target and the tag to acknowledge; `None` for a claim that expired and
-    /// was removed or replaced.
+    /// Records that an attempt has ended. Returns its target and the tag to acknowledge; `None` for a claim
+    /// that expired and was removed or replaced.
     pub(super) fn release(&self, claim: &Claim) -> Option<(ServiceName, Option<AckTag>)> {
         let mut state = self.state.lock();
         state.claimed.get(&claim.message).filter(|held| held.attempt == claim.attempt)?;
@@ -214,7 +216,8 @@ impl PrefetchBuffers {
         Some((held.target, held.tag))
     }
 
-    /// Removes claims that expired by `now`, and returns their tags: their messages are published again from their rows.
+    /// Removes claims that expired by `now`, and returns their tags: their messages are published again from
+    /// their rows.
     pub(super) fn remove_expired(&self, now: Timestamp) -> Vec<AckTag> {
         let mut state = self.state.lock();
         let lapsed: Vec<ClaimedMessage> =
@@ -239,8 +242,9 @@ impl PrefetchBuffers {
         }
     }
 
-    /// Takes the waiting messages of all targets that are not wanted, or from which nothing was taken for `idle_timeout`, and
-    /// stops consuming them: they are held back or paused, or this node has no slots for them.
+    /// Takes the waiting messages of all targets that are not wanted, or from which nothing was taken for
+    /// `idle_timeout`, and stops consuming them: they are held back or paused, or this node has no slots for
+    /// them.
     pub(super) fn evict_idle(&self, now: Instant, idle_timeout: Duration) -> Vec<Evicted> {
         let mut state = self.state.lock();
         let State { buffers, changed, .. } = &mut *state;
@@ -289,8 +293,9 @@ impl PrefetchBuffers {
         self.state.lock().buffers.get(target).is_some_and(|buffer| buffer.desired_prefetch.is_some())
     }
 
-    /// How many messages of the target may share an envelope: a part of the prefetch, less the messages that wait here. When
-    /// messages pile up, this is one, because a queue counts and limits its envelopes, not its messages.
+    /// How many messages of the target may share an envelope: a part of the prefetch, less the messages that
+    /// wait here. When messages pile up, this is one, because a queue counts and limits its envelopes, not
+    /// its messages.
     pub(super) fn max_batch_size(&self, target: &ServiceName) -> usize {
         let state = self.state.lock();
         let buffer = state.buffers.get(target);

@@ -67,8 +67,8 @@ impl Publisher {
         Ok(session)
     }
 
-    /// Publishes until the connection fails, or until all is published after `stop`. In either case, pass the flight to
-    /// [`Self::close_session`].
+    /// Publishes until the connection fails, or until all is published after `stop`. In either case, pass the
+    /// flight to [`Self::close_session`].
     pub(super) async fn run(
         &mut self,
         connection: &Connection,
@@ -175,8 +175,8 @@ impl Publisher {
         match confirmation {
             Confirmation::Ack(None) | Confirmation::NotRequested => envelope.on_confirmed(&self.shared),
             Confirmation::Ack(Some(back)) => {
-                // The returned message names its own envelope: when several are confirmed at once, their results arrive in any
-                // order.
+                // The returned message names its own envelope: when several are confirmed at once, their
+                // results arrive in any order.
                 let (kind, target) = envelope.destination();
                 topology.invalidate(kind, target);
                 envelope.abandon(&self.shared);
@@ -210,8 +210,8 @@ impl Publisher {
             }
         };
         if tokio::time::timeout(CONFIRM_DRAIN_TIMEOUT, lost).await.is_err() {
-            // A broker that is frozen or cut off does not answer. Flow control still counts what was sent, so no envelope may be
-            // forgotten.
+            // A broker that is frozen or cut off does not answer. Flow control still counts what was sent, so
+            // no envelope may be forgotten.
             session.sender.cancel();
             let silent =
                 std::mem::take(&mut session.in_flight).map(|done| done.envelope).collect::<Vec<_>>().await;

@@ -1,5 +1,5 @@
-//! The delivery queue of this node: messages received from the broker are claimed in the store when the dispatcher wants
-//! them.
+//! The delivery queue of this node: messages received from the broker are claimed in the store when the
+//! dispatcher wants them.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -70,8 +70,8 @@ impl Queue {
         (wanted, taken)
     }
 
-    /// Claims messages that this node has already received, without waiting for more. Those that are not due, already claimed
-    /// or ended are acknowledged and dropped.
+    /// Claims messages that this node has already received, without waiting for more. Those that are not due,
+    /// already claimed or ended are acknowledged and dropped.
     async fn claim_received(
         &self,
         wants: &[FreeSlots],

@@ -10,8 +10,8 @@ const DEAD_LETTER_MARKER: &str = "dlq.";
 /// Prefixed to a service's name that would look like a dead-letter queue. Service names cannot contain it.
 const ESCAPE: char = '=';
 
-/// The first part of the names of all queues of one hub: 1 to 64 characters `[A-Za-z0-9_-]`. It has no dot, so two hubs with
-/// different prefixes never share a queue.
+/// The first part of the names of all queues of one hub: 1 to 64 characters `[A-Za-z0-9_-]`. It has no dot,
+/// so two hubs with different prefixes never share a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Prefix(String);

@@ -1,5 +1,5 @@
-//! Checks whether a queue accepts messages. A queue that has lost its majority reports no problem, but the broker closes the
-//! connection of any consumer. So each queue is tested first.
+//! Checks whether a queue accepts messages. A queue that has lost its majority reports no problem, but the
+//! broker closes the connection of any consumer. So each queue is tested first.
 
 use hub_core::id::ServiceName;
 use lapin::message::Delivery;
@@ -15,8 +15,9 @@ const PROBE_TYPE: &str = "proof";
 /// The message expires at the head of the queue, and this priority takes it there at once.
 const PROBE_PRIORITY: u8 = 9;
 
-/// Sends a test message to the queue of a service, and waits until the broker has stored it or reports that the queue is
-/// full. Use the publishing connection: a broker short of memory does not answer on a connection that publishes.
+/// Sends a test message to the queue of a service, and waits until the broker has stored it or reports that
+/// the queue is full. Use the publishing connection: a broker short of memory does not answer on a connection
+/// that publishes.
 ///
 /// # Errors
 /// [`Error::QueueUnavailable`] if the queue does not answer.

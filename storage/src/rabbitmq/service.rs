@@ -41,7 +41,8 @@ pub struct Service {
     sweeper: Sweeper,
 }
 
-/// Two connections: one for publishing, which a broker short of memory blocks entirely, and one for everything else.
+/// Two connections: one for publishing, which a broker short of memory blocks entirely, and one for
+/// everything else.
 struct Connections {
     publishing: Arc<Connection>,
     consuming: Arc<Connection>,
@@ -73,8 +74,8 @@ impl Service {
         Self { shared, store, publisher, consumers, sweeper }
     }
 
-    /// Runs until `stop`. After `drain`, nothing more is consumed or taken from the store, and unclaimed messages on this
-    /// node go to the other nodes at once. Newly accepted messages are still published.
+    /// Runs until `stop`. After `drain`, nothing more is consumed or taken from the store, and unclaimed
+    /// messages on this node go to the other nodes at once. Newly accepted messages are still published.
     pub async fn run(mut self, drain: CancellationToken, stop: CancellationToken) {
         let shared = Arc::clone(&self.shared);
         let store = Arc::clone(&self.store);

@@ -1,4 +1,5 @@
-//! Publishes rows that nothing else publishes: parked ones when there is room, and those that the broker has lost.
+//! Publishes rows that nothing else publishes: parked ones when there is room, and those that the broker has
+//! lost.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -27,8 +28,8 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_BATCH_SIZE: u32 = 1_000;
 /// Number of services whose queues are checked at the same time.
 const MAX_CONCURRENT_CHECKS: usize = 16;
-/// How long a queue without consumers must report that it is empty: RabbitMQ reports the same for a queue that does not
-/// answer at once.
+/// How long a queue without consumers must report that it is empty: RabbitMQ reports the same for a queue
+/// that does not answer at once.
 const EMPTY_CONFIRM_DELAY: Duration = Duration::from_secs(1);
 /// An earlier report no longer counts after this time.
 const EMPTY_REPORT_TTL: Duration = Duration::from_secs(10);
@@ -37,8 +38,8 @@ const EMPTY_REPORT_TTL: Duration = Duration::from_secs(10);
 pub(super) struct Sweeper {
     pub(super) shared: Arc<Shared>,
     pub(super) rows: Arc<dyn OutboxStore>,
-    /// Publishes everything that it takes from the store, even if the connection ends meanwhile; returns the number of
-    /// messages.
+    /// Publishes everything that it takes from the store, even if the connection ends meanwhile; returns the
+    /// number of messages.
     pub(super) operation: CancelSafeOp<u32>,
     pub(super) empty: EmptyReports,
     /// The services that were registered at the last full check.
@@ -188,8 +189,9 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Publishes overdue rows again if the queue and this node's prefetch buffers hold fewer messages than they should. Messages
-    /// in another node's buffer also seem to be missing: they arrive twice, and the second copy is dropped.
+    /// Publishes overdue rows again if the queue and this node's prefetch buffers hold fewer messages than
+    /// they should. Messages in another node's buffer also seem to be missing: they arrive twice, and the
+    /// second copy is dropped.
     async fn republish_lost(&mut self, topology: &Topology, pending: PendingPublishes) -> Result<(), Error> {
         let shared = Arc::clone(&self.shared);
         let PendingPublishes { target, total, overdue } = &pending;

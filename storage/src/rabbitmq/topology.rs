@@ -31,7 +31,8 @@ type SharedCheck = futures::future::Shared<TopologyCheck>;
 
 /// What is known about a queue.
 enum QueueState {
-    /// It is being checked. The check ends with its last caller, because one that nobody polls would keep the declarer locked.
+    /// It is being checked. The check ends with its last caller, because one that nobody polls would keep the
+    /// declarer locked.
     Checking(WeakShared<TopologyCheck>),
     Usable,
     /// It cannot be used until an operator changes something; with the time of the check.
@@ -75,8 +76,8 @@ impl Topology {
         Self { checker: Arc::new(QueueChecker { shared, publishing, declarer }), states: Mutex::default() }
     }
 
-    /// Declares the queue and checks that it answers, unless this was already done. A queue that cannot be used is reported,
-    /// and tried again only after a backoff.
+    /// Declares the queue and checks that it answers, unless this was already done. A queue that cannot be
+    /// used is reported, and tried again only after a backoff.
     pub(super) async fn ensure(&self, kind: QueueKind, service: &ServiceName) -> Result<(), Error> {
         let key = (kind, service.clone());
         let check = {
@@ -113,7 +114,8 @@ impl Topology {
         self.checker.shared.now().saturating_duration_since(since) < rest
     }
 
-    /// Records the result of a check, once for all callers that waited for it, and not if another check has begun.
+    /// Records the result of a check, once for all callers that waited for it, and not if another check has
+    /// begun.
     fn record_check(&self, key: QueueKey, check: &SharedCheck, found: &Result<(), Error>) {
         let mut states = self.states.lock();
         let is_it = |one: &WeakShared<TopologyCheck>| one.upgrade().is_some_and(|one| one.ptr_eq(check));

@@ -1,5 +1,5 @@
-//! Sockets to the broker, plain or with TLS. The client library's own TLS support would add forty crates, as it also reads
-//! PKCS#12 files.
+//! Sockets to the broker, plain or with TLS. The client library's own TLS support would add forty crates, as
+//! it also reads PKCS#12 files.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;

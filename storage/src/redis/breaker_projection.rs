@@ -1,9 +1,9 @@
-//! The projection of breakers in a hash, and a message for each of their transitions, for programs that query Redis. The hub
-//! itself bases no decision on it.
+//! The projection of breakers in a hash, and a message for each of their transitions, for programs that query
+//! Redis. The hub itself bases no decision on it.
 //!
-//! `circuit_breakers` holds each service's breaker as JSON. `circuit_breakers:changes` announces each transition once, even
-//! if another node takes over the projection, because the entry records what was announced. A subscriber that missed something
-//! can read the hash.
+//! `circuit_breakers` holds each service's breaker as JSON. `circuit_breakers:changes` announces each
+//! transition once, even if another node takes over the projection, because the entry records what was
+//! announced. A subscriber that missed something can read the hash.
 
 use std::collections::HashSet;
 use std::time::Instant;
@@ -39,7 +39,8 @@ struct ProjectionState {
     watermark: Option<(u64, u64)>,
     /// Number of entries.
     count: usize,
-    /// For each service, the epoch up to which transitions were announced; `None` if none should be announced.
+    /// For each service, the epoch up to which transitions were announced; `None` if none should be
+    /// announced.
     announced: Vec<Option<u64>>,
 }
 
@@ -134,8 +135,8 @@ impl RedisBreakerProjection {
     }
 }
 
-/// Writes an entry under a separate name, announces its transition, and removes it: everything that this user must be allowed
-/// to do.
+/// Writes an entry under a separate name, announces its transition, and removes it: everything that this user
+/// must be allowed to do.
 pub(super) async fn check_permissions(
     connection: &mut ConnectionManager,
     namespace: &str,

@@ -139,10 +139,11 @@ impl CacheClient {
         LimitDecision::from_results(request, results.ok_or_else(strange)?).ok_or_else(strange)
     }
 
-    /// Runs a command within `limit`. Repeats it once if the connection turns out to be closed, because a server that was
-    /// restarted, or that closes idle connections, can still be used. If this takes a permit twice, the caller loses one.
-    /// Also repeats it once at another server of a Redis Cluster that has the keys, and once at one that is just receiving them.
-    /// A server has all of them, because they share a hash tag.
+    /// Runs a command within `limit`. Repeats it once if the connection turns out to be closed, because a
+    /// server that was restarted, or that closes idle connections, can still be used. If this takes a permit
+    /// twice, the caller loses one. Also repeats it once at another server of a Redis Cluster that has the
+    /// keys, and once at one that is just receiving them. A server has all of them, because they share a hash
+    /// tag.
     pub(super) async fn call<T, F>(
         &self,
         limit: Duration,

@@ -1,4 +1,5 @@
-//! The address of a Redis server, parsed from its URL. The URL contains a password, so nothing here repeats it.
+//! The address of a Redis server, parsed from its URL. The URL contains a password, so nothing here repeats
+//! it.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! The shared cache on Redis, and a projection of breakers for other programs. Everything in it may vanish at any time. While it
-//! does not answer, this node decides by itself.
+//! The shared cache on Redis, and a projection of breakers for other programs. Everything in it may vanish at
+//! any time. While it does not answer, this node decides by itself.
 
 mod breaker_projection;
 mod client;

@@ -21,10 +21,11 @@ pub struct Options {
     pub url: Option<ServerUrl>,
     /// The prefix of all keys; each cluster has its own.
     pub namespace: String,
-    /// Part of the keys of messages, so that messages cached before a recovery or a restore are not shown afterwards. The
-    /// store may have lost them.
+    /// Part of the keys of messages, so that messages cached before a recovery or a restore are not shown
+    /// afterwards. The store may have lost them.
     pub generation: u64,
-    /// Maximum time that a request waits for Redis; default 100 ms. After that, this node decides by itself for a while.
+    /// Maximum time that a request waits for Redis; default 100 ms. After that, this node decides by itself
+    /// for a while.
     pub timeout: Duration,
     /// The certificate authorities (PEM) trusted for its certificate, instead of the public ones.
     pub authorities: Option<Vec<u8>>,
@@ -54,8 +55,8 @@ impl Options {
         }
     }
 
-    /// Creates the service to run, and the handle for requests. Nothing is connected yet: this node decides by itself until
-    /// Redis has answered the service. Must be called within a runtime.
+    /// Creates the service to run, and the handle for requests. Nothing is connected yet: this node decides
+    /// by itself until Redis has answered the service. Must be called within a runtime.
     ///
     /// # Errors
     /// The authorities cannot be read.

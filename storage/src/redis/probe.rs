@@ -17,13 +17,15 @@ pub struct Report {
     pub version: Option<String>,
     /// What happens when its memory is full (`maxmemory-policy`), if its user may read it.
     pub eviction: Option<String>,
-    /// The time on its clock. It may differ from the cluster's, because rates are counted by this clock alone.
+    /// The time on its clock. It may differ from the cluster's, because rates are counted by this clock
+    /// alone.
     pub clock: Timestamp,
     /// How long one decision took.
     pub round_trip: Duration,
 }
 
-/// Connects, tries everything that a node does, and reads information about the server. Waits at most `limit`.
+/// Connects, tries everything that a node does, and reads information about the server. Waits at most
+/// `limit`.
 ///
 /// # Errors
 /// The problem, with its remedy.

@@ -40,7 +40,8 @@ struct RouterState {
 /// The connection for one command.
 pub(super) struct Connection {
     manager: ConnectionManager,
-    /// Whether the server is still receiving the keys. Until it has them all, it takes commands for them only after `ASKING`.
+    /// Whether the server is still receiving the keys. Until it has them all, it takes commands for them only
+    /// after `ASKING`.
     needs_asking: bool,
 }
 
@@ -90,8 +91,9 @@ impl Router {
         }
     }
 
-    /// Replaces the connection: one that broke unnoticed, or was refused once, does not recover by itself. In a Redis
-    /// Cluster, this alternates between the server in the URL and the one that last had the keys, because either may be gone.
+    /// Replaces the connection: one that broke unnoticed, or was refused once, does not recover by itself. In
+    /// a Redis Cluster, this alternates between the server in the URL and the one that last had the keys,
+    /// because either may be gone.
     pub(super) fn reconnect(&self) -> Result<(), ClientError> {
         let mut state = self.state.write();
         let address = state.moved_to.clone().filter(|_| !state.follows_redirect);
@@ -168,7 +170,8 @@ fn connect(
     ConnectionManager::new_lazy_with_config(client, config.clone())
 }
 
-/// The address `HOST:PORT`, reached in the same way as `like`. A server that does not know its own name omits the host.
+/// The address `HOST:PORT`, reached in the same way as `like`. A server that does not know its own name omits
+/// the host.
 fn parse_address(like: &ConnectionAddr, address: &str) -> Option<ConnectionAddr> {
     let (name, port) = address.rsplit_once(':')?;
     let port = port.parse().ok()?;

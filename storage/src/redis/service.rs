@@ -1,5 +1,5 @@
-//! The shared cache: uses Redis while it answers, and this node's own limits while it does not. No request waits for Redis
-//! longer than the configured time, and after the first timeout none waits at all.
+//! The shared cache: uses Redis while it answers, and this node's own limits while it does not. No request
+//! waits for Redis longer than the configured time, and after the first timeout none waits at all.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ use super::router::Connection;
 use super::status::{CacheMode, CacheStats, Counters};
 use crate::memory::LocalCache;
 
-/// How often Redis is asked when there are no requests, so that a failure is noticed and the connection stays open.
+/// How often Redis is asked when there are no requests, so that a failure is noticed and the connection stays
+/// open.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time limit for the service's own calls, for which no request waits.
 const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -197,8 +198,8 @@ impl Handle {
         self.0.client.generation()
     }
 
-    /// Runs a command for which no request waits. If it fails, Redis is still used for requests. While Redis is not being
-    /// used, the command is not run.
+    /// Runs a command for which no request waits. If it fails, Redis is still used for requests. While Redis
+    /// is not being used, the command is not run.
     pub(super) async fn execute<T, F>(
         &self,
         deadline: Instant,

@@ -1,5 +1,5 @@
-//! Copies the database for a backup. Unlike a follower, a backup's client may be slow without limit, and must not get the free
-//! pages, which hold deleted messages. So it reads a copy, not the pinned file.
+//! Copies the database for a backup. Unlike a follower, a backup's client may be slow without limit, and must
+//! not get the free pages, which hold deleted messages. So it reads a copy, not the pinned file.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -22,13 +22,15 @@ use super::snapshot::{blocking, connect_immutable};
 use super::table::retention::{self, Retention};
 use super::{database, table};
 
-/// A growing copy is synced this often. Gigabytes that reach the disk at once would hold up the syncs of the Raft log.
+/// A growing copy is synced this often. Gigabytes that reach the disk at once would hold up the syncs of the
+/// Raft log.
 const SYNC_INTERVAL: Duration = Duration::from_millis(50);
 
 const DURING: &str = "copying the database";
 
-/// Selects the messages that have not finished or lock a key, the copies of those that are publications, and those that have finished
-/// since a time. The id of a copy begins with the time of its publication. Reads no other history.
+/// Selects the messages that have not finished or lock a key, the copies of those that are publications, and
+/// those that have finished since a time. The id of a copy begins with the time of its publication. Reads no
+/// other history.
 const SELECT_NEEDED: &str = "
     INSERT OR IGNORE INTO needed SELECT d.seq FROM live.deliveries d
         UNION ALL SELECT m.seq FROM live.held h CROSS JOIN live.messages m ON m.id = h.id
@@ -95,7 +97,8 @@ impl SnapshotReader for DatabaseCopy {
     }
 }
 
-/// Writes a copy of `source` into `dir`, which is emptied at each start. Entries may be applied in the meantime.
+/// Writes a copy of `source` into `dir`, which is emptied at each start. Entries may be applied in the
+/// meantime.
 pub(super) async fn copy(
     source: &Path,
     dir: &Path,
@@ -173,7 +176,8 @@ async fn copy_needed(source: &Path, target: &Path, needed: NeededHistory) -> Res
     connection.close().await.map_err(DbError::sql(DURING))
 }
 
-/// A backup of version 0.4 does not say whether it has left out the history. It has if it lacks messages, and holds only needed ones.
+/// A backup of version 0.4 does not say whether it has left out the history. It has if it lacks messages, and
+/// holds only needed ones.
 pub(super) async fn mark_omitted_history(path: &Path, needed: &NeededHistory) -> Result<(), DbError> {
     let mut connection = database::options(path)
         .pragma("temp_store", "memory")
@@ -231,7 +235,8 @@ async fn select_needed(
     Ok(())
 }
 
-/// The statements that copy the schema of `live` and its rows, without the messages that are not `needed`, and commit.
+/// The statements that copy the schema of `live` and its rows, without the messages that are not `needed`,
+/// and commit.
 async fn copy_script(connection: &mut SqliteConnection) -> Result<String, DbError> {
     let schema = sqlx::query_as(
         "SELECT type, name, sql FROM live.sqlite_schema WHERE name NOT LIKE 'sqlite%' ORDER BY type DESC",

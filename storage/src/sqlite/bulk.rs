@@ -1,5 +1,5 @@
-//! Statements for many rows. There is one prepared statement for each number of rows up to [`MAX_ROWS`], so a batch needs few
-//! round trips to the connection's thread, and nothing is compiled twice.
+//! Statements for many rows. There is one prepared statement for each number of rows up to [`MAX_ROWS`], so a
+//! batch needs few round trips to the connection's thread, and nothing is compiled twice.
 
 use std::sync::{Arc, OnceLock};
 

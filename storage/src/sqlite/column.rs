@@ -1,6 +1,7 @@
 //! Converts between the values of single columns and the hub's types.
 //!
-//! Columns are read by name. SQLite promises the name of a result column only if the query gives it one with `AS`.
+//! Columns are read by name. SQLite promises the name of a result column only if the query gives it one with
+//! `AS`.
 
 use std::fmt::Display;
 use std::str::FromStr;

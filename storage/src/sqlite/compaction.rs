@@ -1,8 +1,8 @@
-//! Replaces the database with a compact copy, while the node works on. Only that removes erased content from the file: even with
-//! `secure_delete`, SQLite leaves copies of a row in pages that it has rebalanced.
+//! Replaces the database with a compact copy, while the node works on. Only that removes erased content from
+//! the file: even with `secure_delete`, SQLite leaves copies of a row in pages that it has rebalanced.
 //!
-//! The copy starts from one committed state, and then applies the entries that the node has applied meanwhile. Entries wait only
-//! for the last few of those, and for the switch.
+//! The copy starts from one committed state, and then applies the entries that the node has applied
+//! meanwhile. Entries wait only for the last few of those, and for the switch.
 
 use std::fs::File;
 use std::io;
@@ -116,7 +116,8 @@ impl CompactedCopy {
     /// Makes this the database of the node, and deletes the old one. Not cancel safe.
     ///
     /// # Errors
-    /// A snapshot has replaced the database meanwhile, or the disk fails. A failure during the switch ends the node.
+    /// A snapshot has replaced the database meanwhile, or the disk fails. A failure during the switch ends
+    /// the node.
     pub async fn install(mut self) -> Result<(), DbError> {
         let Compactor { writer, reader, folder, .. } = &self.live;
         let mut folder = folder.lock().await;

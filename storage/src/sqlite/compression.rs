@@ -1,7 +1,7 @@
 //! Compresses the content of messages with zstd.
 //!
-//! The node that accepts a message compresses it. The log and the database of every node then hold that same frame, so nodes with
-//! different versions of zstd still agree. Checksums and limits apply to the original.
+//! The node that accepts a message compresses it. The log and the database of every node then hold that same
+//! frame, so nodes with different versions of zstd still agree. Checksums and limits apply to the original.
 
 use std::io;
 use std::sync::Arc;

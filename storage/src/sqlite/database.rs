@@ -10,8 +10,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::error::DbError;
 use super::migrations;
 
-/// Maximum size for a full check at start, which reads every page and compares every index with its table. Larger files are
-/// checked while the node runs ([`super::Reader`]), so that a start does not take minutes.
+/// Maximum size for a full check at start, which reads every page and compares every index with its table.
+/// Larger files are checked while the node runs ([`super::Reader`]), so that a start does not take minutes.
 const MAX_FULL_CHECK_BYTES: u64 = 32 << 20;
 
 /// Size of a page, in bytes.
@@ -36,7 +36,8 @@ pub(super) fn options(path: &Path) -> SqliteConnectOptions {
 pub(super) fn writer_options(path: &Path) -> SqliteConnectOptions {
     options(path)
         .page_size(PAGE_SIZE as u32)
-        // Must be set before the first table is created. Free pages can then be returned without rewriting the file.
+        // Must be set before the first table is created. Free pages can then be returned without rewriting
+        // the file.
         .auto_vacuum(SqliteAutoVacuum::Incremental)
         // Long enough for an index to be rebuilt.
         .busy_timeout(Duration::from_secs(60))
@@ -45,7 +46,8 @@ pub(super) fn writer_options(path: &Path) -> SqliteConnectOptions {
         .pragma("cache_size", "-16384")
         // For the journals of single statements: as files, each would be created and deleted.
         .pragma("temp_store", "memory")
-        // After a long read, a commit would copy the whole write-ahead log. `wal_checkpoint` does that in the background.
+        // After a long read, a commit would copy the whole write-ahead log. `wal_checkpoint` does that in the
+        // background.
         .pragma("wal_autocheckpoint", "0")
         .pragma("journal_size_limit", (64 << 20).to_string())
 }
@@ -67,7 +69,8 @@ pub(super) async fn connect(path: &Path) -> Result<SqliteConnection, DbError> {
     Ok(connection)
 }
 
-/// A file of an earlier version cannot release pages until it has been rewritten once. This is done if it holds little data.
+/// A file of an earlier version cannot release pages until it has been rewritten once. This is done if it
+/// holds little data.
 async fn enable_auto_vacuum(connection: &mut SqliteConnection) -> Result<(), DbError> {
     if pragma(connection, "PRAGMA auto_vacuum").await? != 0 {
         return Ok(());
@@ -88,7 +91,8 @@ pub(super) async fn pragma(connection: &mut SqliteConnection, text: &'static str
         .map_err(DbError::sql("reading the database's header"))
 }
 
-/// Interrupts the statements of the connection once the result is dropped. Otherwise, they would run to their end.
+/// Interrupts the statements of the connection once the result is dropped. Otherwise, they would run to their
+/// end.
 pub(super) async fn interrupt_on_drop(connection: &mut SqliteConnection) -> Result<DropGuard, DbError> {
     const INSTRUCTIONS_PER_CHECK: i32 = 1_000;
 

@@ -1,5 +1,5 @@
-//! Reports applied entries to the delivery queue of this node: messages accepted with a claim, targets with work, and whether
-//! this node may deliver at all.
+//! Reports applied entries to the delivery queue of this node: messages accepted with a claim, targets with
+//! work, and whether this node may deliver at all.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -19,7 +19,8 @@ use crate::ScheduledLimit;
 use crate::fair_queues::FairQueues;
 use crate::freeze::FreezeDetector;
 
-/// The link between the stamper (before an entry is proposed), the state machine (when it is applied) and the queue.
+/// The link between the stamper (before an entry is proposed), the state machine (when it is applied) and the
+/// queue.
 pub struct Feed {
     node: NodeId,
     slots: Arc<dyn DeliverySlots>,
@@ -32,8 +33,8 @@ pub struct Feed {
     pub(super) freezes: FreezeDetector,
 }
 
-/// A message that this process stamped with its own claim. The reservation exists until the entry is applied or certainly
-/// lost.
+/// A message that this process stamped with its own claim. The reservation exists until the entry is applied
+/// or certainly lost.
 struct Reservation {
     /// The term of the stamp.
     term: u64,
@@ -203,8 +204,8 @@ impl Feed {
         self.signal_ready.notify_one();
     }
 
-    /// Records that this node must not deliver. Nothing it proposed in `ended_term` or an earlier term will be handed over any
-    /// more.
+    /// Records that this node must not deliver. Nothing it proposed in `ended_term` or an earlier term will
+    /// be handed over any more.
     pub(super) fn leadership_lost(&self, ended_term: u64) {
         let mut state = self.state.lock();
         state.ended_term = state.ended_term.max(ended_term);
@@ -240,7 +241,8 @@ impl Feed {
         PendingClaim { feed: self, request }
     }
 
-    /// Signals claims that the store has made itself, each with a reserved slot. Releases them if their term has ended.
+    /// Signals claims that the store has made itself, each with a reserved slot. Releases them if their term
+    /// has ended.
     pub(super) fn hand_over(&self, claimed: Vec<Claimed>) {
         let mut state = self.state.lock();
         let (valid, late): (Vec<_>, Vec<_>) =
@@ -267,7 +269,8 @@ impl Feed {
         }
     }
 
-    /// Waits for claims to release, so that their messages need not wait for the end of the leases. For a single consumer.
+    /// Waits for claims to release, so that their messages need not wait for the end of the leases. For a
+    /// single consumer.
     pub(super) async fn unused(&self) -> Vec<Claim> {
         loop {
             let unused = self.take_unused();
@@ -300,8 +303,8 @@ impl Feed {
         }
     }
 
-    /// Wakes the fan-out before a publication is committed. Its request for a lease then follows in the next entry, and both share
-    /// a round trip. If the publication is refused, that request finds nothing.
+    /// Wakes the fan-out before a publication is committed. Its request for a lease then follows in the next
+    /// entry, and both share a round trip. If the publication is refused, that request finds nothing.
     fn announce(&self, topic: &ServiceName) {
         let is_new = self.state.lock().announced.insert(topic.clone());
         if is_new && let Some(listener) = self.listener.get() {
@@ -309,7 +312,8 @@ impl Feed {
         }
     }
 
-    /// Whether a publication for this target was [announced](Self::announce). True only once for each announcement.
+    /// Whether a publication for this target was [announced](Self::announce). True only once for each
+    /// announcement.
     pub(super) fn take_announcement(&self, target: &ServiceName) -> bool {
         self.state.lock().announced.remove(target)
     }
@@ -358,8 +362,8 @@ impl State {
         self.next_due.take().map(QueueSignal::Later)
     }
 
-    /// Handles a message inserted with a claim of this node. Without a reservation, the claim was stamped by an earlier
-    /// process, which may have used it.
+    /// Handles a message inserted with a claim of this node. Without a reservation, the claim was stamped by
+    /// an earlier process, which may have used it.
     fn on_inserted(&mut self, claimed: Claimed, free: &mut Vec<ServiceName>) {
         let Some(reserved) = self.take_reserved(claimed.claim.message, claimed.claim.term) else { return };
         if reserved.holds_slot && self.ended_term < claimed.claim.term {
@@ -382,14 +386,14 @@ impl State {
         }
     }
 
-    /// Removes the reservation made by the stamp of `term`. Another copy of the same message may have been stamped in another
-    /// term.
+    /// Removes the reservation made by the stamp of `term`. Another copy of the same message may have been
+    /// stamped in another term.
     fn take_reserved(&mut self, id: MessageId, term: u64) -> Option<Reservation> {
         if self.reserved.get(&id)?.term == term { self.reserved.remove(&id) } else { None }
     }
 
-    /// Removes the reservation of a message that will not be written. Returns the target whose slot is now free, if the slot
-    /// was still reserved.
+    /// Removes the reservation of a message that will not be written. Returns the target whose slot is now
+    /// free, if the slot was still reserved.
     fn cancel_reservation(&mut self, id: MessageId, term: u64) -> Option<ServiceName> {
         let reserved = self.take_reserved(id, term)?;
         reserved.holds_slot.then_some(reserved.target)
@@ -403,8 +407,8 @@ impl State {
         lost.filter_map(|(_, reserved)| reserved.holds_slot.then_some(reserved.target)).collect()
     }
 
-    /// Frees the slots of messages stamped in `ended_term` or earlier. If such a message is written after all, its claim is
-    /// released.
+    /// Frees the slots of messages stamped in `ended_term` or earlier. If such a message is written after
+    /// all, its claim is released.
     fn free_slots_up_to(&mut self, ended_term: u64) -> Vec<ServiceName> {
         let held =
             self.reserved.values_mut().filter(|reserved| reserved.holds_slot && reserved.term <= ended_term);

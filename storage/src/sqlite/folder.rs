@@ -25,8 +25,8 @@ impl DatabaseFolder {
         let current = match fs::read_to_string(path.join(POINTER)) {
             Ok(text) => parse_pointer(&text)?,
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                // The pointer is written before the first database is created. So if there is a database but no pointer, the
-                // pointer was lost.
+                // The pointer is written before the first database is created. So if there is a database but
+                // no pointer, the pointer was lost.
                 if let Some(found) = databases(path)?.into_iter().next() {
                     return Err(DbError::Corrupt(format!(
                         "{found} exists, but the file {POINTER} is missing"
@@ -71,7 +71,8 @@ impl DatabaseFolder {
         if name == self.current { format!("messages-{index}-b.db") } else { name }
     }
 
-    /// Gives the checked copy its final name. If a crash comes before [`Self::switch`], the copy stays unused.
+    /// Gives the checked copy its final name. If a crash comes before [`Self::switch`], the copy stays
+    /// unused.
     pub(super) fn persist_temp(&self, name: &str) -> Result<(), DbError> {
         remove_database(&self.path, name)?;
         fs::rename(self.temp_path(), self.path.join(name)).map_err(DbError::file("placing the copy"))?;
@@ -153,8 +154,8 @@ fn databases(folder: &Path) -> Result<Vec<String>, DbError> {
 }
 
 fn remove_database(folder: &Path, name: &str) -> Result<(), DbError> {
-    // Remove the log first: a database without its log is only out of date, but a log without its database would be applied
-    // to another one.
+    // Remove the log first: a database without its log is only out of date, but a log without its database
+    // would be applied to another one.
     for suffix in ["-wal", "-shm", "-journal", ""] {
         remove_if_exists(&folder.join(format!("{name}{suffix}")))?;
     }

@@ -82,7 +82,8 @@ impl SqliteMachine {
         self.reader.clone()
     }
 
-    /// Records where the history begins, if this is a backup of version 0.4 without it. It shows once the database is opened again.
+    /// Records where the history begins, if this is a backup of version 0.4 without it. It shows once the
+    /// database is opened again.
     pub async fn mark_omitted_history(&self, needed: &NeededHistory) -> Result<(), DbError> {
         backup::mark_omitted_history(&self.folder.lock().await.database(), needed).await
     }

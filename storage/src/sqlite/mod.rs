@@ -1,8 +1,9 @@
 //! The embedded message store: SQLite on each node, kept identical by the Raft group `messages`.
 //!
-//! [`SqliteMachine`] applies the log; [`Store`] proposes commands and reads the applied state; [`Feed`] reports applied
-//! entries to the delivery queue. Build them in this order: [`Feed::new`], [`Options::open`], the replicated group (with the
-//! feed as its stamper), [`StoreOptions::build`]. Then run the [`StoreService`] that comes with the store.
+//! [`SqliteMachine`] applies the log; [`Store`] proposes commands and reads the applied state; [`Feed`]
+//! reports applied entries to the delivery queue. Build them in this order: [`Feed::new`], [`Options::open`],
+//! the replicated group (with the feed as its stamper), [`StoreOptions::build`]. Then run the
+//! [`StoreService`] that comes with the store.
 
 mod apply;
 mod backup;

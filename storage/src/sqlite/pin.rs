@@ -1,7 +1,8 @@
 //! Offers the live database file as a snapshot, without a second copy.
 //!
-//! A read transaction that begins while the write-ahead log is completely written back keeps every checkpoint away from the
-//! database file. The file then stays one consistent state, and newer changes collect in the write-ahead log.
+//! A read transaction that begins while the write-ahead log is completely written back keeps every checkpoint
+//! away from the database file. The file then stays one consistent state, and newer changes collect in the
+//! write-ahead log.
 
 use std::fs::{self, File};
 use std::io;
@@ -41,7 +42,8 @@ pub(super) struct PinnedDatabase {
 }
 
 impl SharedPin {
-    /// Pins the current state. While an earlier pin exists, the file can hold no newer state, so that one is returned.
+    /// Pins the current state. While an earlier pin exists, the file can hold no newer state, so that one is
+    /// returned.
     pub(super) async fn acquire(&self, writer: &Writer) -> Result<Arc<PinnedDatabase>, DbError> {
         let mut current = self.0.lock().await;
         if let Some(pinned) = current.upgrade() {

@@ -78,8 +78,8 @@ fn read_record(row: &SqliteRow) -> Result<Record, DbError> {
     })
 }
 
-/// Reads those of `ids` that exist and are intact, by id. Damaged ones are omitted and recorded in `damaged`, so that they do
-/// not hold up the others.
+/// Reads those of `ids` that exist and are intact, by id. Damaged ones are omitted and recorded in `damaged`,
+/// so that they do not hold up the others.
 pub(super) async fn messages(
     connection: &mut SqliteConnection,
     ids: &[MessageId],
@@ -98,8 +98,8 @@ pub(super) async fn messages(
     Ok(rows.iter().filter_map(intact).collect())
 }
 
-/// Reads those of `ids` that exist and are intact, in any order and without attempts. If some are damaged, records them in
-/// `damaged` and returns their errors.
+/// Reads those of `ids` that exist and are intact, in any order and without attempts. If some are damaged,
+/// records them in `damaged` and returns their errors.
 pub(super) async fn records(
     connection: &mut SqliteConnection,
     ids: &[MessageId],

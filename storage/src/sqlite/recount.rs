@@ -1,9 +1,10 @@
 //! Compares the counters with the rows that they count, each time a database is opened.
 //!
-//! Each node judges new messages by its own counters. With a wrong one, it would refuse or accept messages that the other nodes
-//! do not. Every entry changes the rows and their counters together, so a counter that differs from its rows was damaged on this
-//! node's disk, and the rows tell what the other nodes have. It is corrected before any entry is applied: an entry that was
-//! judged by a wrong counter has already made this node differ from the others.
+//! Each node judges new messages by its own counters. With a wrong one, it would refuse or accept messages
+//! that the other nodes do not. Every entry changes the rows and their counters together, so a counter that
+//! differs from its rows was damaged on this node's disk, and the rows tell what the other nodes have. It is
+//! corrected before any entry is applied: an entry that was judged by a wrong counter has already made this
+//! node differ from the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -26,7 +27,8 @@ const COUNT_ROWS: &str = "SELECT c.target AS target, sum(c.depth) AS depth, sum(
       UNION ALL SELECT m.target_service, 0, 0, count(*), 0 FROM messages m INDEXED BY messages_dead \
       WHERE m.status = 'dead_letter' GROUP BY m.target_service) c GROUP BY c.target";
 
-/// Dead letters by target, from the other index that leads to them. Statuses are literals, or SQLite would not use the index.
+/// Dead letters by target, from the other index that leads to them. Statuses are literals, or SQLite would
+/// not use the index.
 const COUNT_DEAD_LETTERS: &str = "SELECT m.target_service AS target_service, count(*) AS count \
      FROM messages m INDEXED BY messages_rare \
      WHERE m.status IN ('dead_letter', 'cancelled', 'expired', 'discarded') AND m.status = 'dead_letter' \
@@ -67,8 +69,8 @@ pub(super) async fn recount(
     backlog::upsert(connection, &changed).await
 }
 
-/// The right counters of each target whose counters are wrong. Fails if the rows are damaged: the counts would be wrong then, and
-/// not the counters.
+/// The right counters of each target whose counters are wrong. Fails if the rows are damaged: the counts
+/// would be wrong then, and not the counters.
 pub(super) async fn compare(
     connection: &mut SqliteConnection,
     machine: &MachineState,

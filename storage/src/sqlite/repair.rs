@@ -1,6 +1,6 @@
-//! Repairs the database of a node that has no other node to take a copy from. Rebuilds damaged rows of open messages from the
-//! table `messages`, and damaged indexes from their tables. Only a recovery may do this: on one of several nodes, the new rows
-//! would differ from those of the others.
+//! Repairs the database of a node that has no other node to take a copy from. Rebuilds damaged rows of open
+//! messages from the table `messages`, and damaged indexes from their tables. Only a recovery may do this: on
+//! one of several nodes, the new rows would differ from those of the others.
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -45,7 +45,8 @@ fn select_open_messages(condition: &str) -> String {
     )
 }
 
-/// After its release, a message is still `held` in `messages`. Only its row in `deliveries` shows that it was released.
+/// After its release, a message is still `held` in `messages`. Only its row in `deliveries` shows that it was
+/// released.
 static SELECT_BY_ID: LazyLock<String> = LazyLock::new(|| {
     select_open_messages(
         "m.id = ?1 AND (m.status <> 'held' OR EXISTS (SELECT 1 FROM deliveries d WHERE d.id = m.id) \
@@ -78,8 +79,8 @@ pub struct RepairReport {
     pub rebuilt: Vec<MessageId>,
 }
 
-/// Repairs the current database of the folder, which no node may use. Unless `commit` is set, only finds out what a repair would
-/// do, and changes nothing.
+/// Repairs the current database of the folder, which no node may use. Unless `commit` is set, only finds out
+/// what a repair would do, and changes nothing.
 ///
 /// # Errors
 /// The database is damaged beyond repair, or the disk fails.
@@ -123,7 +124,8 @@ async fn run(connection: &mut SqliteConnection, statement: &'static str) -> Resu
     sqlx::query(statement).execute(connection).await.map(drop).map_err(DbError::sql(DURING))
 }
 
-/// If a lock is damaged, derives all from the strict dead letters again, and returns `true`. Those of late acks are lost.
+/// If a lock is damaged, derives all from the strict dead letters again, and returns `true`. Those of late
+/// acks are lost.
 async fn rebuild_key_locks(connection: &mut SqliteConnection, clock: Timestamp) -> Result<bool, DbError> {
     match key_locks::load(connection).await {
         Err(DbError::Corrupt(reason)) => tracing::warn!(%reason, "rebuilding the key locks"),
@@ -175,7 +177,8 @@ async fn rebuild_deliveries(
     if damaged.is_empty() {
         return Ok(Vec::new());
     }
-    // A search would miss damaged rows: the indexes still have their old values, and a wrong id is out of order in the table.
+    // A search would miss damaged rows: the indexes still have their old values, and a wrong id is out of
+    // order in the table.
     run(connection, "CREATE TEMP TABLE intact AS SELECT * FROM deliveries").await?;
     for (id, seq) in &damaged {
         let deleted = sqlx::query("DELETE FROM intact WHERE id = ?1 AND (?2 IS NULL OR seq = ?2)");
@@ -219,7 +222,8 @@ async fn stay_behind_head(
     Ok(())
 }
 
-/// Fails if the row of an open message is damaged. Names the message by its sequence number if the id is what is wrong.
+/// Fails if the row of an open message is damaged. Names the message by its sequence number if the id is what
+/// is wrong.
 pub(super) async fn check_deliveries(connection: &mut SqliteConnection) -> Result<(), DbError> {
     let during = "checking open messages";
     let mut rows = sqlx::query(SELECT_DELIVERIES.as_str()).fetch(&mut *connection);
@@ -256,7 +260,8 @@ async fn damaged_rows(connection: &mut SqliteConnection) -> Result<Vec<(Vec<u8>,
     Ok(damaged)
 }
 
-/// Rebuilds the row of an open message without writing it; `None` if the message has ended, or may still be held.
+/// Rebuilds the row of an open message without writing it; `None` if the message has ended, or may still be
+/// held.
 pub(super) async fn rebuilt_delivery(
     connection: &mut SqliteConnection,
     id: MessageId,
@@ -266,8 +271,8 @@ pub(super) async fn rebuilt_delivery(
     row.map_err(DbError::sql("reading an open message"))?.map(|row| read(&row, clock)).transpose()
 }
 
-/// Builds the row of an open message. Only the damaged row showed how often it was retried and whether it may have arrived, so
-/// this one assumes no retries, and that it may have arrived.
+/// Builds the row of an open message. Only the damaged row showed how often it was retried and whether it may
+/// have arrived, so this one assumes no retries, and that it may have arrived.
 fn read(row: &SqliteRow, clock: Timestamp) -> Result<DeliveryRow, DbError> {
     let created_at = column::time(row, "created_at")?;
     let deliver_at = column::optional_time(row, "deliver_at")?;

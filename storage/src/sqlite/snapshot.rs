@@ -12,7 +12,8 @@ use super::error::DbError;
 use super::folder::DatabaseFolder;
 use super::{recount, table};
 
-/// Checks a received copy and moves it into the folder without using it yet; returns the name that it will get.
+/// Checks a received copy and moves it into the folder without using it yet; returns the name that it will
+/// get.
 pub(super) async fn receive(folder: &DatabaseFolder, file: &SnapshotFile) -> Result<String, DbError> {
     let during = "receiving a copy of the database";
     let from = file.path.clone();

@@ -1,4 +1,5 @@
-//! A queue on disk for the entries that are applied while the database is copied. A long copy can gather more than fits in memory.
+//! A queue on disk for the entries that are applied while the database is copied. A long copy can gather more
+//! than fits in memory.
 
 use std::io;
 use std::path::Path;

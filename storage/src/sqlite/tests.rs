@@ -350,7 +350,8 @@ fn is_locked(file: &Path) -> bool {
     })
 }
 
-/// Without the lock, another program that reads the database assumes that it is alone, and deletes the write-ahead log.
+/// Without the lock, another program that reads the database assumes that it is alone, and deletes the
+/// write-ahead log.
 #[tokio::test]
 async fn the_database_stays_locked_through_checkpoints_and_copies() {
     let folder = tempfile::tempdir().unwrap();

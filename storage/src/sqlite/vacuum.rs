@@ -1,5 +1,5 @@
-//! Manages the unused pages in the database file. They count as free disk space, because new messages can use them. If there
-//! are many, they are gradually returned to the file system.
+//! Manages the unused pages in the database file. They count as free disk space, because new messages can use
+//! them. If there are many, they are gradually returned to the file system.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,8 @@ use sqlx::SqliteConnection;
 use super::database::{PAGE_SIZE, pragma};
 use super::error::DbError;
 
-/// Minimum time between two returns, in the time of the entries. Readers may force hundreds of commits in a second.
+/// Minimum time between two returns, in the time of the entries. Readers may force hundreds of commits in a
+/// second.
 const VACUUM_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of free pages kept for new data: 16 MiB.
 const RESERVED_PAGES: u64 = 4_096;

@@ -1,8 +1,10 @@
-//! Writes the write-ahead log back to the database file while entries are applied, so that no commit waits for it.
+//! Writes the write-ahead log back to the database file while entries are applied, so that no commit waits
+//! for it.
 //!
-//! A second connection copies most of the log on its own thread. Under load it never quite reaches the end, and the log can
-//! restart only when everything is copied. So when the log has grown long, the writer copies the short remainder itself,
-//! between two transactions. It never copies the long remainder that a snapshot or a backup leaves behind.
+//! A second connection copies most of the log on its own thread. Under load it never quite reaches the end,
+//! and the log can restart only when everything is copied. So when the log has grown long, the writer copies
+//! the short remainder itself, between two transactions. It never copies the long remainder that a snapshot
+//! or a backup leaves behind.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -17,8 +19,8 @@ use tokio_util::task::TaskTracker;
 use super::error::DbError;
 use super::{column, database};
 
-/// A checkpoint begins after this many commits or commands; each writes at least about one page. The numbers are small because the
-/// replicated log on the same disk cannot be synced before the write-ahead log.
+/// A checkpoint begins after this many commits or commands; each writes at least about one page. The numbers
+/// are small because the replicated log on the same disk cannot be synced before the write-ahead log.
 const CHECKPOINT_AFTER_COMMITS: usize = 20;
 const CHECKPOINT_AFTER_COMMANDS: usize = 1_000;
 /// A write-ahead log with this many pages counts as long.
@@ -63,7 +65,8 @@ type RunningCheckpoint = BoxFuture<'static, Result<(SqliteConnection, Checkpoint
 /// Runs checkpoints alongside the writer.
 pub(super) struct WalCheckpointer {
     database: PathBuf,
-    /// The database file, to sync it. It stays open: closing any descriptor of a file releases all of SQLite's locks on it.
+    /// The database file, to sync it. It stays open: closing any descriptor of a file releases all of
+    /// SQLite's locks on it.
     file: Arc<File>,
     idle: Option<SqliteConnection>,
     running: Option<RunningCheckpoint>,
@@ -100,15 +103,16 @@ impl WalCheckpointer {
         Arc::clone(&self.file)
     }
 
-    /// Must be called after each commit, with its number of commands and the [`status`] of the log. Begins a checkpoint when one is
-    /// due. Returns `true` if the writer must do its part now. Never waits.
+    /// Must be called after each commit, with its number of commands and the [`status`] of the log. Begins a
+    /// checkpoint when one is due. Returns `true` if the writer must do its part now. Never waits.
     pub(super) fn after_commit(&mut self, commands: usize, wal: CheckpointResult) -> Result<bool, DbError> {
         self.commits += 1;
         self.commands += commands;
         self.was_held_back &= wal.pages >= MAX_INLINE_PAGES;
 
         if let Some(result) = self.running.as_mut().and_then(FutureExt::now_or_never) {
-            // After a long read, each pass has to leave less than the last, or the log would grow without end.
+            // After a long read, each pass has to leave less than the last, or the log would grow without
+            // end.
             let falls_behind = self.finish(result)?.is_complete() && wal.remainder() >= self.last_remainder;
             if wal.pages >= LONG_WAL_PAGES && (wal.is_nearly_complete() || falls_behind) {
                 return Ok(true);
@@ -129,8 +133,9 @@ impl WalCheckpointer {
         Ok(false)
     }
 
-    /// Begins a checkpoint after the one in progress, and syncs the database file. Returns whether everything committed before this
-    /// call is then durable in that file; a reader of an old state can prevent that. Commits may go on meanwhile.
+    /// Begins a checkpoint after the one in progress, and syncs the database file. Returns whether everything
+    /// committed before this call is then durable in that file; a reader of an old state can prevent that.
+    /// Commits may go on meanwhile.
     pub(super) fn sync(&mut self) -> impl Future<Output = Result<bool, DbError>> + use<> {
         let database = self.database.clone();
         let file = Arc::clone(&self.file);
@@ -187,7 +192,8 @@ async fn run(
     let mut connection = match idle {
         Some(connection) => connection,
         None => {
-            // The writer's options would wait for its open transaction, which may last as long as no entry comes.
+            // The writer's options would wait for its open transaction, which may last as long as no entry
+            // comes.
             let opened = database::options(&database).connect().await;
             opened.map_err(DbError::sql("opening the database again"))?
         }

@@ -1,5 +1,6 @@
-//! The connection that writes. Writes and commits run in the background, one at a time, while further entries are applied in
-//! memory. Whoever needs the database waits for the running one, and so sees all that has left the working set.
+//! The connection that writes. Writes and commits run in the background, one at a time, while further entries
+//! are applied in memory. Whoever needs the database waits for the running one, and so sees all that has left
+//! the working set.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,7 +35,8 @@ pub(super) struct Session {
     pub(super) checkpointer: WalCheckpointer,
     pub(super) vacuum: Vacuum,
     in_transaction: bool,
-    /// Why a write or a commit failed. Every later use fails for the same reason, and the next apply ends the node.
+    /// Why a write or a commit failed. Every later use fails for the same reason, and the next apply ends the
+    /// node.
     failure: Option<DbError>,
 }
 
@@ -83,7 +85,8 @@ impl WriteConnection {
         self.committed_batches.load(Ordering::Acquire) >= batches
     }
 
-    /// Writes, and then commits if asked to. It runs as a task, so a caller that gives up leaves nothing half done.
+    /// Writes, and then commits if asked to. It runs as a task, so a caller that gives up leaves nothing half
+    /// done.
     pub(super) fn spawn_write(
         &self,
         mut session: SessionGuard,
@@ -144,7 +147,8 @@ impl Session {
             self.checkpointer.run_inline(&mut self.connection).await?;
         }
 
-        // Releasing pages writes to the write-ahead log, which only grows while a long read prevents checkpoints.
+        // Releasing pages writes to the write-ahead log, which only grows while a long read prevents
+        // checkpoints.
         if !wal.is_nearly_complete() {
             return self.vacuum.measure(&mut self.connection).await.map(drop);
         }

@@ -1,10 +1,11 @@
 //! The state that entries are applied to, and when it is written and committed.
 //!
-//! The replicated log makes every entry durable and is applied again after a crash, so the database need not commit each entry. A
-//! transaction stays open across entries, and a page that many messages change is written only once. It is committed after
-//! [`MAX_TRANSACTION_AGE`], or when it is large, or as soon as anyone reads more than a single message: a reader always sees
-//! everything that was applied before. Within the transaction, changes wait in the [`WorkingSet`], and the [`WriteConnection`]
-//! writes them in the background.
+//! The replicated log makes every entry durable and is applied again after a crash, so the database need not
+//! commit each entry. A transaction stays open across entries, and a page that many messages change is
+//! written only once. It is committed after [`MAX_TRANSACTION_AGE`], or when it is large, or as soon as
+//! anyone reads more than a single message: a reader always sees everything that was applied before. Within
+//! the transaction, changes wait in the [`WorkingSet`], and the [`WriteConnection`] writes them in the
+//! background.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
@@ -37,8 +38,9 @@ use super::wal_checkpoint::WalCheckpointer;
 use super::write_connection::{PendingCommit, Session, SessionGuard, WriteConnection};
 use super::{column, database, record, table};
 
-/// How long a transaction may stay open, in the time of the entries. Each commit rewrites about a dozen pages that every message
-/// changes, so fewer commits save most of the disk writes. A crash costs no more than applying the entries again.
+/// How long a transaction may stay open, in the time of the entries. Each commit rewrites about a dozen pages
+/// that every message changes, so fewer commits save most of the disk writes. A crash costs no more than
+/// applying the entries again.
 pub(super) const MAX_TRANSACTION_AGE: Duration = Duration::from_secs(2);
 /// Maximum number of commands in a transaction, and of their bytes. More would not fit into the page cache.
 const MAX_TRANSACTION_COMMANDS: usize = 4_000;
@@ -79,8 +81,8 @@ pub(super) struct State {
     idempotency: IdempotencyIndex,
     transaction: Option<OpenTransaction>,
     applied_batches: Arc<AtomicU64>,
-    /// Set during each step. If it stays set, the step has failed or was cancelled, and the state in memory may differ from the
-    /// stored one.
+    /// Set during each step. If it stays set, the step has failed or was cancelled, and the state in memory
+    /// may differ from the stored one.
     poisoned: bool,
     damaged: DamagedMessages,
     /// Gets the applied entries while a compaction runs.
@@ -146,8 +148,9 @@ impl Writer {
         self.state.lock().await.machine.clock
     }
 
-    /// How many bytes of entries one transaction can take. The end of a message is small in the log, but rewrites its whole row. So
-    /// a node that catches up on a drained backlog could otherwise fill its disk with one batch.
+    /// How many bytes of entries one transaction can take. The end of a message is small in the log, but
+    /// rewrites its whole row. So a node that catches up on a drained backlog could otherwise fill its disk
+    /// with one batch.
     pub(super) async fn max_batch_bytes(&self) -> usize {
         const LOG_BYTES_PER_END: usize = 100;
 
@@ -168,7 +171,8 @@ impl Writer {
         self.state.lock().await.machine.erased_since
     }
 
-    /// Commits, and adds all later entries to `spool` for as long as that exists. Returns the index of the last committed entry.
+    /// Commits, and adds all later entries to `spool` for as long as that exists. Returns the index of the
+    /// last committed entry.
     pub(super) async fn start_spooling(&self, spool: &Arc<Mutex<Spool>>) -> Result<u64, DbError> {
         let mut paused = self.commit().await?;
         paused.state.spool = Arc::downgrade(spool);
@@ -186,8 +190,8 @@ impl Writer {
         self.state.lock().await.machine.has_waiting(target)
     }
 
-    /// The target of each of these messages that has an ordering key, if other messages wait for that target. Knows only the
-    /// messages in the working set.
+    /// The target of each of these messages that has an ordering key, if other messages wait for that target.
+    /// Knows only the messages in the working set.
     pub(super) async fn targets_of_heads(&self, ids: &[MessageId]) -> Vec<ServiceName> {
         let state = self.state.lock().await;
         let heads = ids.iter().filter_map(|id| state.set.delivery(*id)).filter(|row| row.position.is_some());
@@ -231,8 +235,8 @@ impl Writer {
         Ok(self.lock().await?.machine.key_locks.dead_letters().clone())
     }
 
-    /// When the first waiting message of each target became or becomes due. Forces no commit, because it is called up to 50 times
-    /// a second while messages are retried.
+    /// When the first waiting message of each target became or becomes due. Forces no commit, because it is
+    /// called up to 50 times a second while messages are retried.
     pub(super) async fn first_due(&self) -> Result<Vec<(ServiceName, Timestamp)>, DbError> {
         let targets = self.lock().await?.machine.waiting_targets();
         let mut all = Vec::with_capacity(targets.len());
@@ -303,8 +307,9 @@ impl Writer {
         self.connection.lock().await.map(drop)
     }
 
-    /// Answers for a message that the open transaction has changed, without a write or a commit. For all others, the caller
-    /// continues with the committed state, so that readers of old messages do not hold up the entries.
+    /// Answers for a message that the open transaction has changed, without a write or a commit. For all
+    /// others, the caller continues with the committed state, so that readers of old messages do not hold up
+    /// the entries.
     pub(super) async fn record(&self, id: MessageId) -> Result<ControlFlow<Option<Record>>, DbError> {
         if self.connection.has_committed(self.applied_batches.load(Ordering::Acquire)) {
             return Ok(ControlFlow::Continue(()));
@@ -348,14 +353,16 @@ impl Writer {
         Ok((found, committed))
     }
 
-    /// Returns some free pages of the database file to the file system. Entries are applied between the steps.
+    /// Returns some free pages of the database file to the file system. Entries are applied between the
+    /// steps.
     pub(super) async fn shrink(&self) -> Result<(), DbError> {
         // A file of an earlier version that was too large to rewrite keeps its pages.
         if database::pragma(self.connection.lock().await?.sql(), "PRAGMA auto_vacuum").await? == 0 {
             return Ok(());
         }
 
-        // Releasing pages writes to the write-ahead log. While a long read prevents a checkpoint, that log would only grow.
+        // Releasing pages writes to the write-ahead log. While a long read prevents a checkpoint, that log
+        // would only grow.
         if !self.write_back().await? {
             return Ok(());
         }
@@ -369,13 +376,15 @@ impl Writer {
         self.write_back().await.map(drop)
     }
 
-    /// Writes what is applied to the database file, while further entries are applied. `false` if a reader prevents that.
+    /// Writes what is applied to the database file, while further entries are applied. `false` if a reader
+    /// prevents that.
     pub(super) async fn write_back(&self) -> Result<bool, DbError> {
         let synced = self.commit().await?.session.checkpointer.sync();
         synced.await
     }
 
-    /// Pauses at a moment at which the database file alone holds the whole state. `None` if a reader prevents that.
+    /// Pauses at a moment at which the database file alone holds the whole state. `None` if a reader prevents
+    /// that.
     pub(super) async fn pause_written_back(&self) -> Result<Option<PausedWriter>, DbError> {
         // The second pass takes what was applied during the first, which may be long.
         if !(self.write_back().await? && self.write_back().await?) {
@@ -388,7 +397,8 @@ impl Writer {
         Ok(is_complete.then_some(paused))
     }
 
-    /// Commits, and begins to write everything to the database file. Entries are applied again before that has ended.
+    /// Commits, and begins to write everything to the database file. Entries are applied again before that
+    /// has ended.
     pub(super) async fn begin_checkpoint(&self) -> Result<Checkpoint, DbError> {
         let mut paused = self.commit().await?;
         let synced = paused.session.checkpointer.sync();
@@ -464,7 +474,8 @@ impl State {
         let (replies, mut effects) =
             apply::entries(connection, machine, set, idempotency, node, entries).await?;
 
-        // A reader would have to commit first, so read the messages to deliver here. Each is in the set, so none is left over.
+        // A reader would have to commit first, so read the messages to deliver here. Each is in the set, so
+        // none is left over.
         for grant in &mut effects.granted {
             let ids: Vec<MessageId> = grant.claims.iter().map(|claim| claim.message).collect();
             (grant.messages, _) = self.uncommitted_messages(&ids).await?;
@@ -536,7 +547,8 @@ impl PausedWriter {
         self.session.checkpointer.path()
     }
 
-    /// The database file. Do not open it again: closing any descriptor of a file releases all of SQLite's locks on it.
+    /// The database file. Do not open it again: closing any descriptor of a file releases all of SQLite's
+    /// locks on it.
     pub(super) fn file(&self) -> Arc<std::fs::File> {
         self.session.checkpointer.file()
     }
@@ -547,7 +559,8 @@ impl PausedWriter {
         self.session.sql()
     }
 
-    /// Exchanges the databases of two writers that have applied the same entries. The working set must be empty.
+    /// Exchanges the databases of two writers that have applied the same entries. The working set must be
+    /// empty.
     pub(super) async fn swap(&mut self, other: &mut Self) -> Result<(), DbError> {
         self.state.spool = Weak::new();
         std::mem::swap(&mut self.state.machine, &mut other.state.machine);

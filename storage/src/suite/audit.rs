@@ -36,7 +36,8 @@ pub(super) async fn writes_each_record_once(harness: &Harness) -> CaseResult {
     let one = record(harness, 1, "a", "x.y", "s");
     let two = record(harness, 2, "b", "x.y", "t");
     harness.write_audit(&[one.clone(), two.clone()]).await?;
-    // The same records again, with others, and with a different text under the same id: the first version stays.
+    // The same records again, with others, and with a different text under the same id: the first version
+    // stays.
     let changed = Record { reason: Some("another".into()), ..one.clone() };
     let three = record(harness, 3, "c", "z", "s");
     harness.write_audit(&[changed, three.clone(), three.clone(), two.clone()]).await?;

@@ -1,8 +1,8 @@
 //! A message with every field set, and the check that a store has kept all of it.
 //!
-//! The literals and patterns here have no `..`, so a new field of a message fails to compile until it is set and checked. The
-//! tests of `store copy` and of the repair use the same message. `cli/tests/cluster/every_field.rs` covers the way through the
-//! API.
+//! The literals and patterns here have no `..`, so a new field of a message fails to compile until it is set
+//! and checked. The tests of `store copy` and of the repair use the same message.
+//! `cli/tests/cluster/every_field.rs` covers the way through the API.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,8 +21,8 @@ use super::{CaseResult, Failure, Harness, ensure_eq};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// A message in which no field has its default value. It is held, and scheduled for an hour from `now`. Its texts contain
-/// what databases and JSON parsers like to reject or normalise.
+/// A message in which no field has its default value. It is held, and scheduled for an hour from `now`. Its
+/// texts contain what databases and JSON parsers like to reject or normalise.
 #[must_use]
 pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now: Timestamp) -> NewMessage {
     NewMessage {
@@ -70,7 +70,8 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
     }
 }
 
-/// Checks that a store shows every field of a [`full_message`] that is still held. Returns what its target must get.
+/// Checks that a store shows every field of a [`full_message`] that is still held. Returns what its target
+/// must get.
 ///
 /// # Errors
 /// A field is lost or changed, or the store fails.

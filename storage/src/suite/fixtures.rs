@@ -184,7 +184,8 @@ impl Harness {
 
     /// Moves the time forward.
     pub(super) async fn advance(&self, by: Duration) -> Result<(), Failure> {
-        // The database first. A node scans for expired leases only once at each time of its own clock, and must not do that too early.
+        // The database first. A node scans for expired leases only once at each time of its own clock, and
+        // must not do that too early.
         if let Some(move_to) = &self.clock_hook {
             move_to(self.now().plus(by)).await.map_err(Failure::new)?;
         }
@@ -304,7 +305,8 @@ impl Harness {
     /// Leases up to `count` messages to a consumer.
     pub(super) async fn take(&self, target: &str, count: u32) -> Result<Vec<Claimed>, Failure> {
         if self.has_broker {
-            // This store also ends leases in the background. If it has just tried, `take` does not try again, but `due` does.
+            // This store also ends leases in the background. If it has just tried, `take` does not try again,
+            // but `due` does.
             self.queue.due().await?;
         }
 

@@ -276,7 +276,8 @@ pub(super) async fn counts_what_is_still_held_for_each_target(harness: &Harness)
     Ok(())
 }
 
-/// Held messages are refused while the backlog is full, but take no room in it, so accepted ones can always be released.
+/// Held messages are refused while the backlog is full, but take no room in it, so accepted ones can always
+/// be released.
 pub(super) async fn releases_more_than_the_backlog_may_hold(harness: &Harness) -> CaseResult {
     let mut ids = Vec::new();
     for part in 0..3 {

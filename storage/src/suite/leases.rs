@@ -33,7 +33,8 @@ impl Harness {
                 return Ok(taken);
             }
 
-            // With a broker, the store publishes due messages in the background, and `take` skips a row that is locked for that.
+            // With a broker, the store publishes due messages in the background, and `take` skips a row that
+            // is locked for that.
             ensure!(self.has_broker && self.clock.instant() < deadline, "nothing to take for {target}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

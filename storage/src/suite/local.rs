@@ -1,5 +1,5 @@
-//! An embedded store without other nodes. Its replicator applies commands immediately and in order on this node, and encodes
-//! and decodes them like the real one.
+//! An embedded store without other nodes. Its replicator applies commands immediately and in order on this
+//! node, and encodes and decodes them like the real one.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,5 +1,6 @@
-//! The conformance suite of `MessageStore`, `TransactionStore`, `AuditLog`, `DeliveryQueue` and `ConsumerQueue`: every store
-//! passes the same cases, alone and replicated. That of `SharedCache` is in [`shared_cache`], that of `BreakerProjection` in [`projections`].
+//! The conformance suite of `MessageStore`, `TransactionStore`, `AuditLog`, `DeliveryQueue` and
+//! `ConsumerQueue`: every store passes the same cases, alone and replicated. That of `SharedCache` is in
+//! [`shared_cache`], that of `BreakerProjection` in [`projections`].
 //!
 //! A test builds a fresh [`Harness`] for each of [`cases`] and runs it there.
 
@@ -65,8 +66,8 @@ pub struct Harness {
     pub clock: Arc<ManualClock>,
     /// The delivery slots that the store asks for; none are free at first.
     pub slots: Arc<TestSlots>,
-    /// Called and awaited after each move of the clock, so that a store with another clock, such as a server's, can move that
-    /// one, too.
+    /// Called and awaited after each move of the clock, so that a store with another clock, such as a
+    /// server's, can move that one, too.
     pub clock_hook: Option<ClockHook>,
     /// Whether messages go through a broker, so that none is claimed when it is accepted.
     pub has_broker: bool,
@@ -95,7 +96,8 @@ pub const BACKLOG: BacklogLimits = BacklogLimits {
     is_for_scheduled: false,
 };
 
-/// Maximum number of cases at a time, each on its own harness, if the store is a server. The cases mostly wait for it.
+/// Maximum number of cases at a time, each on its own harness, if the store is a server. The cases mostly
+/// wait for it.
 pub const MAX_CONCURRENT_CASES: usize = 2;
 
 /// What a store did wrong.

@@ -9,13 +9,14 @@ use tokio::sync::Mutex;
 use super::{ClockHook, ClockHookFuture};
 use crate::postgres::setup::{MAKE_UPCOMING_PARTITIONS, PARTITION_DAYS_AHEAD};
 
-/// Gives a migrated database such a clock. It shows the same time as a new [`ManualClock`](super::ManualClock).
+/// Gives a migrated database such a clock. It shows the same time as a new
+/// [`ManualClock`](super::ManualClock).
 pub const INSTALL_MANUAL_CLOCK: &str = "CREATE TABLE hands (at timestamptz NOT NULL); \
      INSERT INTO hands VALUES (hub_time(1800000000000)); \
      CREATE OR REPLACE FUNCTION hub_now() RETURNS timestamptz LANGUAGE sql STABLE AS 'SELECT at FROM hands'";
 
-/// Replaces the partitions of such a database with those that a node creates at its time. Do this in a template, so that no node
-/// has to do it in each copy.
+/// Replaces the partitions of such a database with those that a node creates at its time. Do this in a
+/// template, so that no node has to do it in each copy.
 ///
 /// # Errors
 /// The database refuses.

@@ -1,5 +1,5 @@
-//! The conformance suite of `BreakerProjection`: projections are written once per state, are never replaced by older ones, and
-//! are removed with their service.
+//! The conformance suite of `BreakerProjection`: projections are written once per state, are never replaced
+//! by older ones, and are removed with their service.
 
 use std::future::Future;
 use std::pin::Pin;

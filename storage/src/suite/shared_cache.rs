@@ -282,7 +282,8 @@ async fn permits_come_back(nodes: &Nodes) -> CaseResult {
         }
         ensure!(started.elapsed() < Duration::from_secs(60), "{taken} permits in a minute");
     }
-    // Nine of the twelve permits had to be regained; those that came while none was requested may have been lost.
+    // Nine of the twelve permits had to be regained; those that came while none was requested may have been
+    // lost.
     ensure!(started.elapsed() >= Duration::from_millis(9 * 40 - 10), "too fast: {:?}", started.elapsed());
     ensure!(refused > 0 || started.elapsed() > Duration::from_millis(400), "nothing was refused");
     Ok(())

@@ -1,5 +1,5 @@
-//! Tests of the store when proposals fail, answers are lost and leadership moves: nothing is done twice, nothing is reported as
-//! done that was not, and no message waits for the end of an unused lease.
+//! Tests of the store when proposals fail, answers are lost and leadership moves: nothing is done twice,
+//! nothing is reported as done that was not, and no message waits for the end of an unused lease.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -322,7 +322,8 @@ async fn settlements_go_through_the_new_leader_and_take_effect_once() {
             matches!(ways[..], [ProposeCall::InTerm(1, first), ProposeCall::InTerm(1, again)] if first == again),
             "{ways:?}"
         );
-        // Leadership moves between the check and the proposal. So the proposal goes to the new leader, and the claim still holds.
+        // Leadership moves between the check and the proposal. So the proposal goes to the new leader, and
+        // the claim still holds.
         harness.replicator.plan([Fault::Rejected(ProposeError::LeadershipMoved)]);
         let settle = harness.store.settle(vec![delivered(&claimed[1].claim, now)], harness.deadline());
         let moved = async {
@@ -388,7 +389,8 @@ async fn claims_whose_answer_is_lost_are_given_back() {
 async fn a_claim_that_is_not_waited_for_is_given_back() {
     with_harness(|harness| async move {
         let id = harness.accept(1).await;
-        // Drops the call at different points: before the claim is written, after it, and while the messages are read.
+        // Drops the call at different points: before the claim is written, after it, and while the messages
+        // are read.
         let mut taken = None;
         for polls in 1..1_000 {
             let mut claim = Box::pin(harness.claim());
@@ -430,7 +432,8 @@ async fn messages_claimed_at_accept_wait_for_no_lease_when_leadership_is_lost() 
         let taken: Vec<_> = taken.iter().map(|one| one.message.id).collect();
         assert_eq!(taken, [first, second]);
         harness.follow(2);
-        // The third message was not handed over yet, so it is free at once. The others may be on their way to the target.
+        // The third message was not handed over yet, so it is free at once. The others may be on their way to
+        // the target.
         harness.wait_for_status(third, Status::Pending).await;
         assert_eq!(harness.signal().await, QueueSignal::Stopped);
         assert_eq!(harness.status(first).await, Status::Delivering);
@@ -580,7 +583,8 @@ async fn without_free_disk_new_messages_are_refused_and_all_else_goes_on() {
     .await;
 }
 
-/// Makes a database that is too large to be checked at start; returns a connection to it, and the path of its file.
+/// Makes a database that is too large to be checked at start; returns a connection to it, and the path of its
+/// file.
 async fn large_database(folder: &std::path::Path) -> (sqlx::SqliteConnection, std::path::PathBuf) {
     let feed = Feed::new(ME, Arc::<TestSlots>::default());
     let options = Options { folder: folder.join("db"), readers: 1 };

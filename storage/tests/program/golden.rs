@@ -1,5 +1,6 @@
-//! Bytes of every released version of commands and replies, as they lie in logs. They are only decoded: what was written
-//! once must be readable for ever. `HUB_WRITE_GOLDEN=1` writes the files that are missing; it never touches one that is there.
+//! Bytes of every released version of commands and replies, as they lie in logs. They are only decoded: what
+//! was written once must be readable for ever. `HUB_WRITE_GOLDEN=1` writes the files that are missing; it
+//! never touches one that is there.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Compares the SQLite state machine with a simple in-memory model that shares no code with it, and with itself when the same
-//! entries are applied in different batches: every node must hold the same rows and the same hash, whatever it has cached.
+//! Compares the SQLite state machine with a simple in-memory model that shares no code with it, and with
+//! itself when the same entries are applied in different batches: every node must hold the same rows and the
+//! same hash, whatever it has cached.
 
 mod support;
 
@@ -54,8 +55,8 @@ fn assign_virtual_times(command: &mut Command, now: Timestamp) {
     }
 }
 
-/// Runs the operations on the machine and on the model, and compares every reply and every resulting state. No step may break
-/// an invariant of a message or of a counter.
+/// Runs the operations on the machine and on the model, and compares every reply and every resulting state.
+/// No step may break an invariant of a message or of a counter.
 async fn check_against_model(
     all: &[Op],
     tamper: Tamper,

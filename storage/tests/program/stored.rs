@@ -1,5 +1,5 @@
-//! Rows of every released version, as they lie in databases: each sort of record with every column filled. A later version
-//! must read them; what this version writes are these rows.
+//! Rows of every released version, as they lie in databases: each sort of record with every column filled. A
+//! later version must read them; what this version writes are these rows.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -84,7 +84,8 @@ fn settle(number: u64, outcome: SettleOutcome, attempt: AttemptOutcome) -> Comma
     }])
 }
 
-/// 1 waits, bare; 2 is under way; 3 is retrying; 4 was delivered; 5 is a dead letter; 6 was cancelled; 7 discarded.
+/// 1 waits, bare; 2 is under way; 3 is retrying; 4 was delivered; 5 is a dead letter; 6 was cancelled; 7
+/// discarded.
 fn commands() -> Vec<Command> {
     let bare = NewMessage {
         metadata: None,

@@ -1,9 +1,9 @@
-//! A stand-in for the published `base2histogram`, which openraft and its log use. The published crate keeps the limits of all
-//! buckets for sixteen resolutions in memory: 27 MB in every process, of which one part in four thousand is used. This crate
-//! computes the limits instead.
+//! A stand-in for the published `base2histogram`, which openraft and its log use. The published crate keeps
+//! the limits of all buckets for sixteen resolutions in memory: 27 MB in every process, of which one part in
+//! four thousand is used. This crate computes the limits instead.
 //!
-//! Remove it, with its entry in `[patch.crates-io]`, once the published crate builds only the table that it uses, or once no
-//! dependency needs it.
+//! Remove it, with its entry in `[patch.crates-io]`, once the published crate builds only the table that it
+//! uses, or once no dependency needs it.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -51,7 +51,8 @@ impl Histogram {
         self.total
     }
 
-    /// The value below which this many thousandths of all values lie, rounded down to its bucket; 0 if there are none.
+    /// The value below which this many thousandths of all values lie, rounded down to its bucket; 0 if there
+    /// are none.
     fn quantile(&self, thousandths: u64) -> u64 {
         let rank = (self.total * thousandths).div_ceil(1000);
         let mut seen = 0;

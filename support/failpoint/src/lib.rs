@@ -1,8 +1,8 @@
-//! Points at which a test can kill this process, as if its machine had lost power, or freeze it. They exist in debug builds
-//! only: a release has neither the points nor the variables.
+//! Points at which a test can kill this process, as if its machine had lost power, or freeze it. They exist
+//! in debug builds only: a release has neither the points nor the variables.
 //!
-//! `HUB_DIE_AT=decided=20` kills the process at its twentieth visit of the point `decided`. `HUB_FREEZE_AT=decided` stops it at
-//! every visit, until it gets `SIGCONT`.
+//! `HUB_DIE_AT=decided=20` kills the process at its twentieth visit of the point `decided`.
+//! `HUB_FREEZE_AT=decided` stops it at every visit, until it gets `SIGCONT`.
 
 /// Marks a point where a test can kill or freeze the process.
 #[cfg(debug_assertions)]

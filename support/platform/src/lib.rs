@@ -1,7 +1,7 @@
 //! Every call that only Linux has, and a fallback for each, so that the program also builds on macOS.
 //!
-//! `linux` and `portable` export the same items. Tests compile both, so the fallbacks are tested on Linux. A fallback never makes
-//! up a figure: what it does not know is absent.
+//! `linux` and `portable` export the same items. Tests compile both, so the fallbacks are tested on Linux. A
+//! fallback never makes up a figure: what it does not know is absent.
 
 #[cfg(target_os = "linux")]
 mod linux;

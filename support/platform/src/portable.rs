@@ -49,8 +49,8 @@ pub fn create_fifo(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Has all file systems write what any program left in memory, and flushes the disk of `folder`. The system need not wait for
-/// those writes, so do not rely on this for durability.
+/// Has all file systems write what any program left in memory, and flushes the disk of `folder`. The system
+/// need not wait for those writes, so do not rely on this for durability.
 ///
 /// # Errors
 /// The folder cannot be opened, or the disk fails.
@@ -133,10 +133,12 @@ pub fn kill_with_parent() -> io::Result<()> {
     thread::Builder::new().name("parent-watch".to_owned()).spawn(watch).map(drop)
 }
 
-/// Whether this process ignores SIGHUP, as after `nohup`. A handler changes that, so ask before you install one.
+/// Whether this process ignores SIGHUP, as after `nohup`. A handler changes that, so ask before you install
+/// one.
 #[must_use]
 pub fn ignores_hangup() -> bool {
-    // Asking `sigaction` takes unsafe code. A child inherits an ignored signal, so it survives this only if we ignore it.
+    // Asking `sigaction` takes unsafe code. A child inherits an ignored signal, so it survives this only if
+    // we ignore it.
     let child = Command::new("/bin/sh").args(["-c", "kill -s HUP $$"]).stdin(Stdio::null()).status();
     child.is_ok_and(|status| status.success())
 }

@@ -1,6 +1,8 @@
-//! The client of the collector: OTLP over gRPC or HTTP, with the messages and the gRPC client of `opentelemetry-proto`.
+//! The client of the collector: OTLP over gRPC or HTTP, with the messages and the gRPC client of
+//! `opentelemetry-proto`.
 //!
-//! `opentelemetry-otlp` would hide what the hub reports: how many spans a collector rejects, and the message of a gRPC status.
+//! `opentelemetry-otlp` would hide what the hub reports: how many spans a collector rejects, and the message
+//! of a gRPC status.
 
 use std::error::Error as _;
 use std::io;
@@ -53,7 +55,8 @@ impl From<Status> for ExportError {
             | Code::OutOfRange
             | Code::Unavailable
             | Code::DataLoss => true,
-            // Without `RetryInfo`, the batch may be too large for this collector, and would block all later ones.
+            // Without `RetryInfo`, the batch may be too large for this collector, and would block all later
+            // ones.
             Code::ResourceExhausted => status.get_details_retry_info().is_some(),
             // Only a failed connection has a source.
             Code::Unknown => status.source().is_some(),
@@ -90,7 +93,8 @@ pub(crate) struct OtlpClient {
 }
 
 impl OtlpClient {
-    /// If nothing arrives for `keep_alive` during a gRPC call, the connection is pinged, and has the same time to respond.
+    /// If nothing arrives for `keep_alive` during a gRPC call, the connection is pinged, and has the same
+    /// time to respond.
     pub(crate) fn new(
         options: &Options,
         authorities: Option<&[u8]>,

@@ -1,5 +1,5 @@
-//! Exports spans with the SDK's batch processor. Adds what the SDK lacks: the counts of sent and dropped spans, retries for as
-//! long as the collector is down, and one log line for each outage.
+//! Exports spans with the SDK's batch processor. Adds what the SDK lacks: the counts of sent and dropped
+//! spans, retries for as long as the collector is down, and one log line for each outage.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -53,8 +53,8 @@ pub enum BuildError {
 }
 
 impl Options {
-    /// Creates the recorder of the node called `instance`, and starts to export its spans. `authorities` is PEM text: the
-    /// authorities to trust besides the public ones.
+    /// Creates the recorder of the node called `instance`, and starts to export its spans. `authorities` is
+    /// PEM text: the authorities to trust besides the public ones.
     ///
     /// # Errors
     /// The authorities cannot be used, or the metrics are registered already.

@@ -1,7 +1,7 @@
 //! Spans for an OpenTelemetry collector. No other crate of the hub names OpenTelemetry.
 //!
-//! [`Settings`] says where the collector is. [`Options::build`] creates the [`Recorder`], with which the hub begins spans,
-//! and the [`BatchExporter`], which sends them to the collector.
+//! [`Settings`] says where the collector is. [`Options::build`] creates the [`Recorder`], with which the hub
+//! begins spans, and the [`BatchExporter`], which sends them to the collector.
 
 mod client;
 mod exporter;

@@ -1,4 +1,5 @@
-//! Spans from beginning to end. Recording never blocks: spans that do not fit into the queue are dropped and counted.
+//! Spans from beginning to end. Recording never blocks: spans that do not fit into the queue are dropped and
+//! counted.
 
 use std::fmt;
 use std::sync::Arc;
@@ -42,7 +43,8 @@ impl Recorder {
         result.decision == SamplingDecision::RecordAndSample
     }
 
-    /// Whether a transaction's calls are recorded. The id is hashed, since it is not random enough for the sampler.
+    /// Whether a transaction's calls are recorded. The id is hashed, since it is not random enough for the
+    /// sampler.
     fn should_sample_transaction(&self, id: u128) -> bool {
         let spread = StableHash::default().bytes(&id.to_be_bytes()).finish();
         self.should_sample(None, TraceId::from(u128::from(spread)), &Kind::Internal)

@@ -101,7 +101,8 @@ fn ignored(setting: &'static str, expected: &str) -> InvalidSetting {
 }
 
 impl Settings<'_> {
-    /// Validates the settings. `None`: tracing is off or no collector is set, and the other settings are ignored.
+    /// Validates the settings. `None`: tracing is off or no collector is set, and the other settings are
+    /// ignored.
     ///
     /// # Errors
     /// All settings that cannot be used.

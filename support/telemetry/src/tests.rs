@@ -1,4 +1,5 @@
-//! Settings as operators write them, contexts that are passed on, and collectors that work, fail or do not answer.
+//! Settings as operators write them, contexts that are passed on, and collectors that work, fail or do not
+//! answer.
 
 use std::convert::Infallible;
 use std::sync::Arc;

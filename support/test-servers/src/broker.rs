@@ -1,12 +1,13 @@
-//! What an operator does to RabbitMQ with `rabbitmqctl`. That program takes seconds to start, so this module calls the same
-//! functions of the broker through `erl_call`.
+//! What an operator does to RabbitMQ with `rabbitmqctl`. That program takes seconds to start, so this module
+//! calls the same functions of the broker through `erl_call`.
 
 use anyhow::Context;
 
 use crate::engine::Engine;
 use crate::kind::{LOGIN, NODE};
 
-/// Administers one virtual host of a RabbitMQ server. Every call fails if the server is not running or refuses it.
+/// Administers one virtual host of a RabbitMQ server. Every call fails if the server is not running or
+/// refuses it.
 #[derive(Clone, Copy, Debug)]
 pub struct BrokerAdmin<'a> {
     container: &'a str,
@@ -30,8 +31,8 @@ impl<'a> BrokerAdmin<'a> {
         Self { container, virtual_host }
     }
 
-    /// Evaluates Erlang expressions in the broker, and returns what they print. `Host` is the name of the virtual host, and `Me`
-    /// the acting user. To check a result, match it: `ok = …`.
+    /// Evaluates Erlang expressions in the broker, and returns what they print. `Host` is the name of the
+    /// virtual host, and `Me` the acting user. To check a result, match it: `ok = …`.
     pub async fn eval(&self, expressions: &str) -> anyhow::Result<String> {
         let host = binary(self.virtual_host);
         let me = binary(LOGIN);
@@ -94,8 +95,8 @@ impl<'a> BrokerAdmin<'a> {
         self.change("rabbit_vhost_limit:clear(Host, Me)").await
     }
 
-    /// Sets the one policy of the virtual host, for names that match `pattern`. `applies_to` is `all`, or a type such as
-    /// `quorum_queues`.
+    /// Sets the one policy of the virtual host, for names that match `pattern`. `applies_to` is `all`, or a
+    /// type such as `quorum_queues`.
     pub async fn set_policy(&self, pattern: &str, applies_to: &str, json: &str) -> anyhow::Result<()> {
         let [pattern, applies_to, json] = [pattern, applies_to, json].map(binary);
         let arguments = format!(r#"Host, <<"test">>, {pattern}, {json}, 0, {applies_to}, Me"#);

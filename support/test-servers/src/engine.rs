@@ -1,4 +1,5 @@
-//! What testcontainers does not support: containers of other processes, a hard kill, changes of networks, the version of the API.
+//! What testcontainers does not support: containers of other processes, a hard kill, changes of networks, the
+//! version of the API.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -26,7 +27,8 @@ const MAX_PAUSE_ATTEMPTS: u32 = 1_000;
 pub(crate) struct Engine(Docker);
 
 impl Engine {
-    /// The engine's client for this process. Asked for its version, the engine starts two programs, so it is asked only once.
+    /// The engine's client for this process. Asked for its version, the engine starts two programs, so it is
+    /// asked only once.
     ///
     /// # Errors
     /// No engine answers.
@@ -85,8 +87,8 @@ impl Engine {
     pub(crate) async fn pause(&self, container: &str) -> anyhow::Result<()> {
         for _ in 1..MAX_PAUSE_ATTEMPTS {
             match self.0.pause_container(container).await {
-                // A process that waits for the disk cannot be frozen: the engine then gives up at once, and lets all
-                // processes continue.
+                // A process that waits for the disk cannot be frozen: the engine then gives up at once, and
+                // lets all processes continue.
                 Err(error) if error.to_string().contains("unable to freeze") => {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
@@ -169,9 +171,9 @@ impl Engine {
     }
 }
 
-/// Makes testcontainers use a version of the API that the engine knows, because a distribution's engine may be older than the
-/// one version that testcontainers requests. Call this while one of its clients exists and has sent no request yet: the
-/// version belongs to that client, which this call shares.
+/// Makes testcontainers use a version of the API that the engine knows, because a distribution's engine may
+/// be older than the one version that testcontainers requests. Call this while one of its clients exists and
+/// has sent no request yet: the version belongs to that client, which this call shares.
 pub(crate) fn negotiate_api_version() {
     let agree = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;

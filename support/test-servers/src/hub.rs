@@ -47,7 +47,8 @@ impl HubSpec {
             .with_host_config_modifier(move |config| {
                 negotiate_api_version();
                 launch::publish_on_loopback(config, [(REST_PORT, Some(port))]);
-                // Otherwise, the engine asks the machine's name servers for the name of a container that is down.
+                // Otherwise, the engine asks the machine's name servers for the name of a container that is
+                // down.
                 config.dns = Some(vec![Ipv4Addr::LOCALHOST.to_string()]);
             });
         self.environment.iter().fold(request, |request, (name, value)| request.with_env_var(*name, value))
@@ -58,7 +59,8 @@ fn loopback_url(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
 
-/// A node in its own container, which is removed with its volume when this is dropped. Drop it inside the async runtime.
+/// A node in its own container, which is removed with its volume when this is dropped. Drop it inside the
+/// async runtime.
 #[derive(Debug)]
 pub struct HubContainer {
     spec: HubSpec,

@@ -3,7 +3,8 @@
 /// User, password and database of every test server. They listen only on loopback.
 pub(crate) const LOGIN: &str = "message_hub";
 
-/// The name of RabbitMQ's node. RabbitMQ stores its data under it, so it must not depend on the container's name.
+/// The name of RabbitMQ's node. RabbitMQ stores its data under it, so it must not depend on the container's
+/// name.
 pub(crate) const NODE: &str = "rabbit@localhost";
 
 /// The kind of server.
@@ -11,7 +12,8 @@ pub(crate) const NODE: &str = "rabbit@localhost";
 pub enum Kind {
     /// PostgreSQL 17, or the version in [`crate::POSTGRES_VERSION`].
     Postgres,
-    /// PostgreSQL 17 with a standby, behind PgBouncer in transaction mode. Its container has the command `ha` for a failover.
+    /// PostgreSQL 17 with a standby, behind PgBouncer in transaction mode. Its container has the command `ha`
+    /// for a failover.
     PostgresHa,
     /// RabbitMQ 4.
     RabbitMq,

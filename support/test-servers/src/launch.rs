@@ -83,8 +83,8 @@ impl<'a> ContainerSpec<'a> {
             .with_cmd(command.chain(self.arguments.iter().cloned()))
             .with_label(owner::LABEL, self.owner.label())
             .with_label(PORT_LABEL, port.to_string())
-            // PostgreSQL's workers share more memory than a container's 64 MiB, and tests use it for disks that can be
-            // filled.
+            // PostgreSQL's workers share more memory than a container's 64 MiB, and tests use it for disks
+            // that can be filled.
             .with_shm_size(1 << 30)
             // Each check would start a process in the container, and nobody reads the result.
             .with_health_check(Healthcheck::none())
@@ -140,8 +140,8 @@ pub(crate) async fn run_on_free_port(
     }
 }
 
-/// Starts one container at a time in a process: the starts share a client, and the first one agrees on its version with the
-/// engine.
+/// Starts one container at a time in a process: the starts share a client, and the first one agrees on its
+/// version with the engine.
 pub(crate) async fn run(
     request: ContainerRequest<GenericImage>,
 ) -> anyhow::Result<ContainerAsync<GenericImage>> {
@@ -196,8 +196,8 @@ fn is_port_in_use(error: &anyhow::Error) -> bool {
     text.contains("port is already allocated") || text.contains("address already in use")
 }
 
-/// A free port on loopback, below those that the kernel assigns to outgoing connections. Otherwise, a client that keeps
-/// trying the port of a stopped server could be assigned that same port, and connect to itself.
+/// A free port on loopback, below those that the kernel assigns to outgoing connections. Otherwise, a client
+/// that keeps trying the port of a stopped server could be assigned that same port, and connect to itself.
 fn free_port() -> anyhow::Result<u16> {
     const FIRST: u16 = 20_000;
     const COUNT: u32 = 12_000;

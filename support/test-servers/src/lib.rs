@@ -1,8 +1,9 @@
 //! PostgreSQL, RabbitMQ and Redis for tests, in containers made from the images of `deploy/images`.
 //!
-//! [`Server::launch`] gives a test its own server, which it may break. [`Namespace::on_shared`] gives it a namespace on the one
-//! server that all tests of a run share, which costs much less. Tests need not clean up: a container is removed when its
-//! handle is dropped, and at the latest a second after its process has ended for any reason.
+//! [`Server::launch`] gives a test its own server, which it may break. [`Namespace::on_shared`] gives it a
+//! namespace on the one server that all tests of a run share, which costs much less. Tests need not clean up:
+//! a container is removed when its handle is dropped, and at the latest a second after its process has ended
+//! for any reason.
 //!
 //! A [`HubContainer`] is a node of the hub itself. It reaches its peers and these servers on a [`Network`].
 
@@ -18,8 +19,8 @@ mod probe;
 mod server;
 mod shared;
 
-/// The variable that selects another version of PostgreSQL, `13` to `16`. `deploy/servers images postgres:13` makes its
-/// image; those of 14 and 16 must be pulled.
+/// The variable that selects another version of PostgreSQL, `13` to `16`. `deploy/servers images postgres:13`
+/// makes its image; those of 14 and 16 must be pulled.
 pub const POSTGRES_VERSION: &str = "HUB_TEST_POSTGRES";
 
 pub use broker::{BrokerAdmin, Queue};

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use crate::engine::Engine;
 use crate::owner::{self, Owner};
 
-/// A network that is removed when this process has ended. Containers join it with a second interface, so a test still reaches
-/// the published port of one that it has disconnected.
+/// A network that is removed when this process has ended. Containers join it with a second interface, so a
+/// test still reaches the published port of one that it has disconnected.
 #[derive(Clone, Debug)]
 pub struct Network {
     name: String,

@@ -26,8 +26,8 @@ impl Owner {
         Self::from_pid(std::process::id())
     }
 
-    /// The process that started this test program: the runner, which outlives it and also starts the other programs of the
-    /// run.
+    /// The process that started this test program: the runner, which outlives it and also starts the other
+    /// programs of the run.
     ///
     /// # Errors
     /// As [`Owner::current`].
@@ -53,7 +53,8 @@ impl Owner {
         &self.label
     }
 
-    /// Starts a process that removes the owner's containers once the owner has ended. It outlives the owner and this process.
+    /// Starts a process that removes the owner's containers once the owner has ended. It outlives the owner
+    /// and this process.
     ///
     /// # Errors
     /// The script cannot be run.
@@ -64,8 +65,8 @@ impl Owner {
     }
 }
 
-/// Makes sure that the containers of this process are removed once it has ended, together with any that earlier runs left. Runs
-/// once for each process.
+/// Makes sure that the containers of this process are removed once it has ended, together with any that
+/// earlier runs left. Runs once for each process.
 ///
 /// # Errors
 /// The script cannot be run.

@@ -8,8 +8,8 @@ use crate::launch::{self, ContainerSpec, RunningContainer};
 use crate::owner::Owner;
 use crate::{BrokerAdmin, Kind, Network, probe};
 
-/// A server in its own container, which is removed when this is dropped. Its URL stays the same for as long as it exists,
-/// whatever happens to it. Drop it inside the async runtime.
+/// A server in its own container, which is removed when this is dropped. Its URL stays the same for as long
+/// as it exists, whatever happens to it. Drop it inside the async runtime.
 pub struct Server {
     kind: Kind,
     started: RunningContainer,
@@ -25,13 +25,14 @@ impl Server {
     /// Starts a new, empty server, and waits until it accepts connections.
     ///
     /// # Errors
-    /// There is no Docker engine or no image (`deploy/servers images` makes both), or the server does not start.
+    /// There is no Docker engine or no image (`deploy/servers images` makes both), or the server does not
+    /// start.
     pub async fn launch(kind: Kind) -> anyhow::Result<Self> {
         Self::launch_with(kind, &[]).await
     }
 
-    /// Like [`Server::launch`], with additional arguments for the program (`-c`, `max_connections=20`); RabbitMQ accepts
-    /// none.
+    /// Like [`Server::launch`], with additional arguments for the program (`-c`, `max_connections=20`);
+    /// RabbitMQ accepts none.
     ///
     /// # Errors
     /// As [`Server::launch`].
@@ -112,7 +113,8 @@ impl Server {
         Engine::get().await?.kill(self.id()).await
     }
 
-    /// Starts it after [`Server::stop`] or [`Server::kill`], with its existing data, and waits until it accepts connections.
+    /// Starts it after [`Server::stop`] or [`Server::kill`], with its existing data, and waits until it
+    /// accepts connections.
     ///
     /// # Errors
     /// It does not start.

@@ -18,8 +18,9 @@ const LABEL: &str = "message-hub.shared";
 /// The number of databases in the shared Redis.
 const REDIS_DATABASES: &str = "4096";
 
-/// A test's own namespace on the shared server: a new, empty PostgreSQL database, RabbitMQ virtual host or Redis database. The
-/// server must stay healthy: a test that stops it, flushes it or fills it up must launch its own.
+/// A test's own namespace on the shared server: a new, empty PostgreSQL database, RabbitMQ virtual host or
+/// Redis database. The server must stay healthy: a test that stops it, flushes it or fills it up must launch
+/// its own.
 #[derive(Clone, Debug)]
 pub struct Namespace {
     url: String,
@@ -29,8 +30,8 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// Creates a namespace on this run's shared server. The first caller starts the server, which lives as long as the test
-    /// runner.
+    /// Creates a namespace on this run's shared server. The first caller starts the server, which lives as
+    /// long as the test runner.
     ///
     /// # Errors
     /// As [`crate::Server::launch`].
@@ -94,8 +95,8 @@ async fn find_or_start(kind: Kind) -> anyhow::Result<(String, u16)> {
 
 fn arguments(kind: Kind) -> &'static [&'static str] {
     match kind {
-        // No data outlives the run. Several clusters use it at the same time, each with dozens of connections. Autovacuum would
-        // visit the databases of all earlier tests once a minute.
+        // No data outlives the run. Several clusters use it at the same time, each with dozens of
+        // connections. Autovacuum would visit the databases of all earlier tests once a minute.
         Kind::Postgres | Kind::PostgresHa => {
             &["--fsync=off", "--full_page_writes=off", "--max_connections=600", "--autovacuum_naptime=1d"]
         }
@@ -104,7 +105,8 @@ fn arguments(kind: Kind) -> &'static [&'static str] {
     }
 }
 
-/// Held while a server is searched for or started, so that a run has only one of each kind. Released when the process ends.
+/// Held while a server is searched for or started, so that a run has only one of each kind. Released when the
+/// process ends.
 async fn lock() -> anyhow::Result<File> {
     let file = File::open(owner::path())?;
     loop {

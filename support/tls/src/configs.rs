@@ -137,8 +137,8 @@ fn client_rejection_reason(
     }
 }
 
-/// Both ends are nodes of the hub, so TLS 1.3 alone is enough. Sessions are never resumed, because there are few connections, and
-/// each must present its certificate.
+/// Both ends are nodes of the hub, so TLS 1.3 alone is enough. Sessions are never resumed, because there are
+/// few connections, and each must present its certificate.
 fn peer_port_configs(
     provider: &Arc<CryptoProvider>,
     authorities: Vec<CertificateDer<'static>>,
@@ -165,7 +165,8 @@ fn peer_port_configs(
     Ok(TlsConfigs { server: Arc::new(server), client: Some(Arc::new(client)), chain, authorities, verifiers })
 }
 
-/// Accepts every certificate of an authority, whatever its name: nodes move, and prove their identity with the cluster's key.
+/// Accepts every certificate of an authority, whatever its name: nodes move, and prove their identity with
+/// the cluster's key.
 #[derive(Debug)]
 struct AnyNameVerifier {
     roots: Arc<RootCertStore>,

@@ -8,8 +8,8 @@ fn rustls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Whether the peer closed the connection silently, as one without TLS does. A peer with TLS says why it refuses, and one
-/// that is down accepts no connection at all.
+/// Whether the peer closed the connection silently, as one without TLS does. A peer with TLS says why it
+/// refuses, and one that is down accepts no connection at all.
 #[must_use]
 pub fn is_silent_close(error: &io::Error) -> bool {
     let ended = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
@@ -66,8 +66,9 @@ const CERTIFICATE_HINT: &str = "this client accepts only a server certificate th
      make one with `openssl req -x509 -newkey rsa:2048 -nodes -days 825 -keyout server.key -out server.pem -subj /CN=HOST \
      -addext subjectAltName=DNS:HOST -addext basicConstraints=critical,CA:FALSE`";
 
-/// What to do if a client that does not use [`trust`](super::trust()) refuses a server's certificate as `openssl req -x509` makes
-/// it by default. `error` is the text of its error, because such clients hand on no more; `None` if it is about anything else.
+/// What to do if a client that does not use [`trust`](super::trust()) refuses a server's certificate as
+/// `openssl req -x509` makes it by default. `error` is the text of its error, because such clients hand on no
+/// more; `None` if it is about anything else.
 #[must_use]
 pub fn certificate_hint(error: &str) -> Option<&'static str> {
     let flaws = ["CaUsedAsEndEntity", "is not valid for any names"];

@@ -1,5 +1,5 @@
-//! Encryption of the hub's own ports: certificates from files that may change at any time, and plain and encrypted
-//! connections on one port.
+//! Encryption of the hub's own ports: certificates from files that may change at any time, and plain and
+//! encrypted connections on one port.
 
 mod client_certificate;
 mod configs;

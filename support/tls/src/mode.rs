@@ -66,8 +66,8 @@ impl FromStr for Mode {
 }
 
 impl WireProtocol {
-    /// Detects it from the first byte: a TLS handshake begins with its record type, which neither text nor a node's greeting
-    /// does.
+    /// Detects it from the first byte: a TLS handshake begins with its record type, which neither text nor a
+    /// node's greeting does.
     #[must_use]
     pub const fn sniff(first: u8) -> Self {
         if first == 0x16 { Self::Tls } else { Self::Plain }

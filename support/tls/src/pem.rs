@@ -105,7 +105,8 @@ pub fn private_key_pem(bytes: &[u8]) -> Result<String, PemError> {
     Ok(pem_block(label, key.secret_der()))
 }
 
-/// Recognises DER by its beginning: a sequence that is as long as the file, and in it a sequence (a certificate) or a version.
+/// Recognises DER by its beginning: a sequence that is as long as the file, and in it a sequence (a
+/// certificate) or a version.
 fn detect_der(bytes: &[u8]) -> Option<DerKind> {
     let (content, length) = match bytes {
         [0x30, 0x81, length, content @ ..] => (content, usize::from(*length)),
@@ -128,8 +129,9 @@ fn decode_text(bytes: &[u8]) -> String {
     parse::text(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), Into::into)
 }
 
-/// Returns only the blocks, with each mark on a line of its own. In real files, marks are indented or joined to the text around
-/// them, their hyphens have become dashes, or line ends are written as `\n`, as in JSON. The parser would overlook such blocks.
+/// Returns only the blocks, with each mark on a line of its own. In real files, marks are indented or joined
+/// to the text around them, their hyphens have become dashes, or line ends are written as `\n`, as in JSON.
+/// The parser would overlook such blocks.
 fn normalize(text: &str) -> Result<String, PemError> {
     let text =
         text.replace("\\r", "").replace("\\n", "\n").replace(['\u{2013}', '\u{2014}', '\u{2212}'], "--");

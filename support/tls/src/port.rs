@@ -90,18 +90,19 @@ impl Tls {
             .unwrap_or_default()
     }
 
-    /// Why the changed files are not in use, from the time when [`Self::reload`] has reported it. Begins with the setting.
+    /// Why the changed files are not in use, from the time when [`Self::reload`] has reported it. Begins with
+    /// the setting.
     #[must_use]
     pub fn reload_error(&self) -> Option<String> {
         self.credentials.as_ref()?.last_read.lock().error.clone()
     }
 
-    /// Rereads the files, and uses them for new connections if they changed, are valid, and others accept the certificate.
-    /// `None`: there is nothing to report.
+    /// Rereads the files, and uses them for new connections if they changed, are valid, and others accept the
+    /// certificate. `None`: there is nothing to report.
     ///
     /// # Errors
-    /// They are unusable for the second time in a row. The previous ones stay in use, and the error is not repeated until the
-    /// files change again.
+    /// They are unusable for the second time in a row. The previous ones stay in use, and the error is not
+    /// repeated until the files change again.
     pub fn reload(&self) -> Option<Result<(), FileError>> {
         let Credentials { kind, files, last_read, configs } = self.credentials.as_ref()?;
         let now = files.read();
@@ -132,8 +133,8 @@ impl Tls {
         }
     }
 
-    /// Accepts an incoming connection, encrypted if it begins with a TLS handshake. The caller must [check](Mode::accepts)
-    /// whether the port's mode permits it.
+    /// Accepts an incoming connection, encrypted if it begins with a TLS handshake. The caller must
+    /// [check](Mode::accepts) whether the port's mode permits it.
     ///
     /// # Errors
     /// The connection broke, or the handshake failed.

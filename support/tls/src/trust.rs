@@ -26,8 +26,8 @@ pub enum TrustError {
     Verifier(#[from] VerifierBuilderError),
 }
 
-/// The TLS settings of a client that checks the names of servers. `authorities` is PEM text: certificates of authorities, or
-/// of the servers themselves.
+/// The TLS settings of a client that checks the names of servers. `authorities` is PEM text: certificates of
+/// authorities, or of the servers themselves.
 ///
 /// # Errors
 /// The text holds no certificate, or one that cannot be used.
@@ -57,8 +57,8 @@ pub fn public_authorities() -> String {
     to_pem(TLS_SERVER_ROOT_CERTS)
 }
 
-/// The authorities of the operating system as PEM, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR` name. On a system without
-/// a trust store, such as a minimal image, the public ones. Blocks.
+/// The authorities of the operating system as PEM, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR` name. On
+/// a system without a trust store, such as a minimal image, the public ones. Blocks.
 ///
 /// # Errors
 /// There is a trust store, but nothing of it can be read.
@@ -75,9 +75,11 @@ pub fn system_authorities() -> std::io::Result<String> {
     Ok(to_pem(&store.certs))
 }
 
-/// Accepts two kinds of certificate that people make for their own servers and other clients accept, but the library refuses:
+/// Accepts two kinds of certificate that people make for their own servers and other clients accept, but the
+/// library refuses:
 ///
-/// - a server's own certificate that is trusted explicitly and claims to be an authority, as `openssl req -x509` makes it;
+/// - a server's own certificate that is trusted explicitly and claims to be an authority, as
+///   `openssl req -x509` makes it;
 /// - one that has its host only in the subject's common name.
 #[derive(Debug)]
 struct LenientVerifier {

@@ -32,7 +32,8 @@ fn next_page_query(query: &Params, names: &[&str], response: &serde_json::Value)
     response["next_cursor"].as_str().map(|cursor| query.select(names, &[("cursor", cursor)]))
 }
 
-/// A page with a list, its filter and a link to the next page. `names` are the parameters that the API and the page share.
+/// A page with a list, its filter and a link to the next page. `names` are the parameters that the API and
+/// the page share.
 async fn list(
     request: &PageRequest,
     (template, title): (&'static str, &str),

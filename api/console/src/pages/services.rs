@@ -120,7 +120,8 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
     })
 }
 
-/// The service; `None` if it is not registered, or if the person may not see it. Then the second value is true.
+/// The service; `None` if it is not registered, or if the person may not see it. Then the second value is
+/// true.
 async fn service(request: &PageRequest, path: &str) -> Result<(Option<ApiResponse>, bool), Problem> {
     match request.get_response(path).await {
         Err(problem) if problem.status == StatusCode::FORBIDDEN => Ok((None, true)),
@@ -155,8 +156,8 @@ fn owned_settings(service: &Json) -> Vec<Value> {
     service["owners"].as_object().into_iter().flatten().filter_map(row).collect()
 }
 
-/// The last changes of a circuit breaker, newest first. While a service is down, the hub tries it again and again. Only the last
-/// of these tries is listed, so that the page still shows when the trouble began.
+/// The last changes of a circuit breaker, newest first. While a service is down, the hub tries it again and
+/// again. Only the last of these tries is listed, so that the page still shows when the trouble began.
 fn changes(events: &Json) -> Vec<&Json> {
     let is_try = |event: &Json| event["to"] == "open" && event["from"] == "half_open";
     let mut changes: Vec<&Json> = Vec::new();
@@ -170,7 +171,8 @@ fn changes(events: &Json) -> Vec<&Json> {
     changes
 }
 
-/// The newest message that the service did not take, with its attempts; `None` if it took the last one that was tried.
+/// The newest message that the service did not take, with its attempts; `None` if it took the last one that
+/// was tried.
 async fn last_failed_message(
     request: &PageRequest,
     lists: [&Json; 2],

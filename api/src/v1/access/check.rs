@@ -8,7 +8,8 @@ use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::problem::Problem;
 
-/// Fails if `find` returns a denial that is enforced. Asks the cluster before it refuses: the rule may just have changed.
+/// Fails if `find` returns a denial that is enforced. Asks the cluster before it refuses: the rule may just
+/// have changed.
 pub(crate) async fn require_access(
     hub: &Hub,
     find: impl Fn(&AccessRules) -> Option<Denial>,

@@ -23,7 +23,8 @@ const MAX_BODY_BYTES: usize = 256 << 10;
 
 /// Set the access rule of a service
 ///
-/// It applies to new messages, and stays when the service registers again or is removed. You can set it before the service registers.
+/// It applies to new messages, and stays when the service registers again or is removed. You can set it
+/// before the service registers.
 #[utoipa::path(
     put,
     path = "/api/v1/services/{name}/access",

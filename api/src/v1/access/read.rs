@@ -33,7 +33,8 @@ struct AccessRulePage {
 
 /// List access rules
 ///
-/// Those of services and of topics, registered or not. `denials` in `GET /stats` shows what they have not allowed.
+/// Those of services and of topics, registered or not. `denials` in `GET /stats` shows what they have not
+/// allowed.
 #[utoipa::path(
     get,
     path = "/api/v1/access",

@@ -1,5 +1,5 @@
-//! Stores the messages of a request, and answers repeats with the present state of their first message. The stores remember only
-//! the state in which they accepted it.
+//! Stores the messages of a request, and answers repeats with the present state of their first message. The
+//! stores remember only the state in which they accepted it.
 
 use std::time::Instant;
 
@@ -29,7 +29,8 @@ pub struct AcceptedView {
     /// Its id.
     #[schema(value_type = String, format = "uuid")]
     pub id: MessageId,
-    /// Its state: `pending` or `held` for a new message, and the present one after a `wait` and for a repeat, unless it is `deleted`.
+    /// Its state: `pending` or `held` for a new message, and the present one after a `wait` and for a repeat,
+    /// unless it is `deleted`.
     #[schema(value_type = crate::enums::MessageStatus)]
     pub status: Status,
     /// When it was accepted.
@@ -39,7 +40,8 @@ pub struct AcceptedView {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     pub replayed: bool,
-    /// True for a repeat whose message has ended and is deleted. How it ended is unknown, and `status` is that of the first response.
+    /// True for a repeat whose message has ended and is deleted. How it ended is unknown, and `status` is
+    /// that of the first response.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     pub deleted: bool,
@@ -124,7 +126,8 @@ async fn store(
         }
         match statuses.next().flatten() {
             Some(status) => Ok(AcceptedView { status, ..accepted }),
-            // With the status `held`, the sender would commit its work for a message that may have been dropped.
+            // With the status `held`, the sender would commit its work for a message that may have been
+            // dropped.
             None if sender_decides => Err(deleted(accepted.id)),
             None => Ok(AcceptedView { deleted: true, ..accepted }),
         }
@@ -147,7 +150,8 @@ async fn statuses(
         return Ok(Vec::new());
     }
 
-    // One read for all: senders repeat a batch when the store is slow, so a repeat must not cost more than the first request.
+    // One read for all: senders repeat a batch when the store is slow, so a repeat must not cost more than
+    // the first request.
     let read = hub.consumer_queue.statuses(&ids, Consistency::Linearizable, deadline);
     let summaries = hub.store_call(deadline, read).await?;
     Ok(summaries.into_iter().map(|summary| summary.map(|summary| summary.status)).collect())

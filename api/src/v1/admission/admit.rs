@@ -1,4 +1,5 @@
-//! Decides whether a message may enter the hub: checks its fields, its sender, its target and its transaction.
+//! Decides whether a message may enter the hub: checks its fields, its sender, its target and its
+//! transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -91,8 +92,8 @@ pub(crate) enum AdmissionResult {
     PossibleRepeat(PossibleRepeat),
 }
 
-/// A message with an idempotency key that has expired, or that the registry does not allow. An earlier request may have sent it
-/// while it was valid. Its sender must then get the first response again.
+/// A message with an idempotency key that has expired, or that the registry does not allow. An earlier
+/// request may have sent it while it was valid. Its sender must then get the first response again.
 pub(crate) struct PossibleRepeat {
     message: NewMessage,
     /// The same with the key and the hold that the first message would have in the store.
@@ -101,7 +102,8 @@ pub(crate) struct PossibleRepeat {
     rejection: Problem,
 }
 
-/// The targets and transactions that a request has looked up, so that a batch does not ask the cluster for each message.
+/// The targets and transactions that a request has looked up, so that a batch does not ask the cluster for
+/// each message.
 pub(crate) struct LookupCache {
     state: control::State,
     /// The result of refreshing `state` after a target was missing. A request does that at most once.
@@ -169,7 +171,8 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Names the sender of a refused message or saga. An administrator's token sends for many services, so it does not tell which.
+    /// Names the sender of a refused message or saga. An administrator's token sends for many services, so it
+    /// does not tell which.
     pub(crate) fn attribute(&self, problem: &mut Problem, text: &str) {
         if self.caller.0.has_scope(Scope::MessagesAdmin)
             && let Some(sender) =
@@ -221,8 +224,8 @@ impl<'a> Admission<'a> {
             message.inherit_correlation_id(id, &options.limits);
         }
 
-        // Check what may have changed since an earlier request: the time, the registry and the access rules. Only a message with
-        // a key can be a repeat.
+        // Check what may have changed since an earlier request: the time, the registry and the access rules.
+        // Only a message with a key can be a repeat.
         let rejection = match expired {
             Some(expired) => Some(Problem::fields(vec![expired])),
             None => self.check_target(&mut message, is_publication, cache).await?,
@@ -304,7 +307,8 @@ impl<'a> Admission<'a> {
         })
     }
 
-    /// Asks the cluster before it refuses, because the rule may just have changed. Without a quorum, this node's rule decides.
+    /// Asks the cluster before it refuses, because the rule may just have changed. Without a quorum, this
+    /// node's rule decides.
     async fn check_access(&self, message: &NewMessage, cache: &mut LookupCache) -> Result<(), Denial> {
         let mut denial = cache.denial(message);
         if denial.as_ref().is_some_and(Denial::is_enforced)
@@ -327,8 +331,8 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Admits several messages, and asks the store about all possible repeats in one call. The message at index `i` has the key
-    /// `{key}#{i}`, unless it or its context brings one. `contexts` may be empty.
+    /// Admits several messages, and asks the store about all possible repeats in one call. The message at
+    /// index `i` has the key `{key}#{i}`, unless it or its context brings one. `contexts` may be empty.
     pub(crate) async fn admit_all(
         &self,
         texts: &[&str],
@@ -366,8 +370,8 @@ impl<'a> Admission<'a> {
         resolved.collect()
     }
 
-    /// What the key of each message was used for. After an error the messages may have been accepted, so their senders get
-    /// that error and not a rejection.
+    /// What the key of each message was used for. After an error the messages may have been accepted, so
+    /// their senders get that error and not a rejection.
     pub(crate) async fn find_repeats(&self, mut messages: Vec<NewMessage>) -> Result<Vec<KeyUse>, Problem> {
         match_repeats(self.hub, &mut messages, self.deadline).await.map_err(read_problem)
     }
@@ -381,7 +385,8 @@ impl<'a> Admission<'a> {
         Some(stored)
     }
 
-    /// The refusal of a publication for which a strict subscriber has no room. Once it is accepted, its copy needs none.
+    /// The refusal of a publication for which a strict subscriber has no room. Once it is accepted, its copy
+    /// needs none.
     async fn full_subscriber(
         &self,
         message: &NewMessage,

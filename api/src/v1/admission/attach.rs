@@ -1,4 +1,5 @@
-//! Messages in transactions. They are stored and held before they join the transaction, and dropped if they cannot join.
+//! Messages in transactions. They are stored and held before they join the transaction, and dropped if they
+//! cannot join.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -24,7 +25,8 @@ pub(super) fn bind_to_transaction(message: &mut NewMessage, id: TransactionId) {
     message.idempotency = message.idempotency.take().map(|key| scope_key_to_transaction(key, id));
 }
 
-/// The same key, but it applies only within the transaction, so that a message that was rolled back can be sent again.
+/// The same key, but it applies only within the transaction, so that a message that was rolled back can be
+/// sent again.
 fn scope_key_to_transaction(key: IdempotencyKey, id: TransactionId) -> IdempotencyKey {
     IdempotencyKey { key: format!("{id}#{}", key.key), ..key }
 }
@@ -61,8 +63,8 @@ pub(crate) async fn accept_and_attach(
     Ok((found, accepted))
 }
 
-/// Adds stored and held messages to their transaction. If it accepts no more messages, they are dropped. Messages that have
-/// joined before are accepted again, no matter how long ago the transaction ended.
+/// Adds stored and held messages to their transaction. If it accepts no more messages, they are dropped.
+/// Messages that have joined before are accepted again, no matter how long ago the transaction ended.
 pub(crate) async fn attach(
     hub: &Hub,
     id: TransactionId,
@@ -88,8 +90,8 @@ pub(crate) async fn attach(
         }
         Err(refusal) => refusal,
     };
-    // Messages that an earlier request stored may have joined with it. After a temporary refusal, a repeated request may let
-    // them join. If none comes, they are cleaned up when the transaction is over.
+    // Messages that an earlier request stored may have joined with it. After a temporary refusal, a repeated
+    // request may let them join. If none comes, they are cleaned up when the transaction is over.
     if matches!(refusal, Refusal::Transaction(_) | Refusal::Invalid { .. }) {
         let fresh = accepted.iter().filter(|message| !message.replayed);
         drop_unattached(hub, fresh.map(|message| message.id).collect()).await;
@@ -106,7 +108,8 @@ async fn drop_unattached(hub: &Hub, messages: Vec<MessageId>) {
     }
 }
 
-/// Adds the accepted messages of a batch to their transactions. `transactions` has the transaction of each message, if any.
+/// Adds the accepted messages of a batch to their transactions. `transactions` has the transaction of each
+/// message, if any.
 pub(crate) async fn attach_accepted(
     hub: &Hub,
     transactions: &[Option<TransactionId>],

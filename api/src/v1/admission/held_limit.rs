@@ -1,5 +1,5 @@
-//! Limits the held messages of a target to as much as its backlog may have. They are not in the backlog, and their release is
-//! never refused, so nothing else would bound them.
+//! Limits the held messages of a target to as much as its backlog may have. They are not in the backlog, and
+//! their release is never refused, so nothing else would bound them.
 
 use std::collections::HashMap;
 use std::time::Instant;

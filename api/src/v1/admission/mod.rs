@@ -5,8 +5,8 @@
 //! 3. `accept` stores it, unless `repeat` finds that an earlier request has, or `held_limit` finds no room.
 //! 4. `attach` adds it to its transaction, if it has one.
 //!
-//! In a dry run, `dry_run` takes the place of the last two. The messages of sagas and schedules pass the first step through
-//! `template`.
+//! In a dry run, `dry_run` takes the place of the last two. The messages of sagas and schedules pass the
+//! first step through `template`.
 
 mod accept;
 mod admit;

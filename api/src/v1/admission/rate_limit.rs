@@ -16,7 +16,8 @@ use crate::problem::Problem;
 
 /// `RateLimit-Policy`: the limits that apply to the request, each for the whole cluster.
 const RATELIMIT_POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
-/// `RateLimit`: what is left of them on this node. Without a cache that the nodes share, each allows only its part of a limit.
+/// `RateLimit`: what is left of them on this node. Without a cache that the nodes share, each allows only its
+/// part of a limit.
 const RATELIMIT: HeaderName = HeaderName::from_static("ratelimit");
 
 /// The names of the two limits, in headers and in labels.
@@ -31,8 +32,9 @@ pub(crate) struct RateLimitDecision {
     limited_targets: BTreeMap<ServiceName, Duration>,
 }
 
-/// Takes a permit for every message; `targets` has the target of each. With `atomic`, all are accepted or none. An error
-/// refuses all messages: the caller is over its limit or, with `atomic`, one of the targets is.
+/// Takes a permit for every message; `targets` has the target of each. With `atomic`, all are accepted or
+/// none. An error refuses all messages: the caller is over its limit or, with `atomic`, one of the targets
+/// is.
 pub(crate) async fn check_rate_limits<'a>(
     hub: &Hub,
     caller: &Caller,
@@ -116,9 +118,9 @@ impl RateLimitDecision {
     }
 }
 
-/// Writes the limits in the form of the newest draft of the IETF's HTTPAPI group, in which each message counts as a request. A
-/// bucket of permits becomes a quota for the time that it takes to fill. Of several targets, only the one with the least left is
-/// shown.
+/// Writes the limits in the form of the newest draft of the IETF's HTTPAPI group, in which each message
+/// counts as a request. A bucket of permits becomes a quota for the time that it takes to fill. Of several
+/// targets, only the one with the least left is shown.
 fn headers(request: &LimitRequest, decision: &LimitDecision) -> HeaderMap {
     let caller = request.caller.iter().zip(&decision.caller).map(|pair| (CALLER, pair));
     let scarcest = request.targets.iter().zip(&decision.targets).min_by_key(|(_, result)| result.remaining);

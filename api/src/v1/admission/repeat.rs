@@ -1,5 +1,5 @@
-//! Recognises a repeat whose bytes differ from the first request, for example in the order of its fields. The stores compare only
-//! fingerprints, so such a repeat takes the fingerprint of the first message.
+//! Recognises a repeat whose bytes differ from the first request, for example in the order of its fields. The
+//! stores compare only fingerprints, so such a repeat takes the fingerprint of the first message.
 
 use std::time::Instant;
 
@@ -11,7 +11,8 @@ use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, Consistency, KeyUse, S
 use crate::hub::Hub;
 use crate::problem::Problem;
 
-/// What the key of each message was used for. One with the values of the first message is changed to count as the same body.
+/// What the key of each message was used for. One with the values of the first message is changed to count as
+/// the same body.
 pub(super) async fn match_repeats(
     hub: &Hub,
     messages: &mut [NewMessage],
@@ -50,7 +51,8 @@ async fn compare_by_value(
     Ok(key_use)
 }
 
-/// Stores the messages. Only those that the store refuses for their keys are compared by value, and offered again.
+/// Stores the messages. Only those that the store refuses for their keys are compared by value, and offered
+/// again.
 pub(super) async fn store_or_replay(
     hub: &Hub,
     messages: Vec<NewMessage>,

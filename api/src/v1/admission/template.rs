@@ -11,9 +11,9 @@ use crate::json::{Shape, shape_of};
 use crate::problem::Problem;
 
 impl Admission<'_> {
-    /// Checks the message as a send does. It may have only the `allowed` fields, and `complete` adds those that the request gives
-    /// elsewhere. The inner error lists the fields of the message that are wrong. With `allow_unregistered`, the
-    /// caller checks the access rules.
+    /// Checks the message as a send does. It may have only the `allowed` fields, and `complete` adds those
+    /// that the request gives elsewhere. The inner error lists the fields of the message that are wrong. With
+    /// `allow_unregistered`, the caller checks the access rules.
     pub(crate) async fn admit_template(
         &self,
         message: &RawValue,

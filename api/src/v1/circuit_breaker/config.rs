@@ -21,8 +21,9 @@ use crate::v1::control::{ChangeRequest, read};
 
 /// Set when a circuit breaker opens, and for how long
 ///
-/// Replaces all its settings, including those from the service's registration. Nodes keep the calls they have counted, and
-/// judge them by the new settings. To guard against concurrent changes, send the epoch in `If-Match`.
+/// Replaces all its settings, including those from the service's registration. Nodes keep the calls they have
+/// counted, and judge them by the new settings. To guard against concurrent changes, send the epoch in
+/// `If-Match`.
 #[utoipa::path(
     put,
     path = "/api/v1/circuit-breakers/{service}/config",

@@ -93,8 +93,8 @@ pub(super) async fn propose(
     Ok(response)
 }
 
-/// When an operator resumes a service, instances that nodes have paused get deliveries again at once, too. A breaker that is
-/// open, or held by an operator, stays as it is.
+/// When an operator resumes a service, instances that nodes have paused get deliveries again at once, too. A
+/// breaker that is open, or held by an operator, stays as it is.
 pub(crate) async fn end_cooldowns(
     hub: &Hub,
     change: &ChangeRequest,
@@ -119,8 +119,8 @@ pub(crate) async fn end_cooldowns(
 
 /// Reset a circuit breaker
 ///
-/// The breaker closes, returns to mode `auto`, and its counters are zeroed. Instances that asked for a pause get deliveries
-/// again.
+/// The breaker closes, returns to mode `auto`, and its counters are zeroed. Instances that asked for a pause
+/// get deliveries again.
 #[utoipa::path(
     post,
     path = "/api/v1/circuit-breakers/{service}/reset",
@@ -153,8 +153,8 @@ pub(super) async fn reset(
 
 /// Hold a circuit breaker open
 ///
-/// No deliveries go out; messages wait, and use up no attempts. When the mode ends, a probe decides whether the breaker
-/// closes.
+/// No deliveries go out; messages wait, and use up no attempts. When the mode ends, a probe decides whether
+/// the breaker closes.
 #[utoipa::path(
     post,
     path = "/api/v1/circuit-breakers/{service}/force-open",
@@ -238,7 +238,8 @@ pub(super) async fn observe(
 
 /// Return a circuit breaker to automatic mode
 ///
-/// The cluster decides again, from what its nodes see. A breaker that was held open is probed before it closes.
+/// The cluster decides again, from what its nodes see. A breaker that was held open is probed before it
+/// closes.
 #[utoipa::path(
     post,
     path = "/api/v1/circuit-breakers/{service}/auto",

@@ -199,7 +199,8 @@ pub struct BreakerDetail {
     pub breaker: BreakerView,
     /// When the breaker opens, and for how long.
     pub config: BreakerConfigView,
-    /// The nodes' votes on the target, while the breaker is closed. A node without traffic to the target has no vote.
+    /// The nodes' votes on the target, while the breaker is closed. A node without traffic to the target has
+    /// no vote.
     pub votes: Vec<VoteView>,
     /// When the votes are counted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -264,8 +265,8 @@ impl BreakerDetail {
 pub struct BreakerConfigView {
     /// Whether an operator set these settings.
     pub own: bool,
-    /// Whether the service registered with breaker settings. They apply unless an operator set others. If neither did, the
-    /// cluster's defaults apply.
+    /// Whether the service registered with breaker settings. They apply unless an operator set others. If
+    /// neither did, the cluster's defaults apply.
     pub registered: bool,
     /// The settings.
     #[serde(flatten)]

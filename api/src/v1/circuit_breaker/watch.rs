@@ -72,10 +72,11 @@ impl WatchSource for BreakerWatchSource {
 
 /// Watch the circuit breakers
 ///
-/// Lists the breakers that have ever changed; all others are closed. Answers at once without `index`, or if a matching
-/// breaker has changed since. Otherwise it answers on the next change, or with the same list when `wait` is over. Send the
-/// answer's `index` with the next call, to any node. With `Accept: text/event-stream`, each change is an event `breakers`
-/// with the same content. Its `id` is the index; to resume, send it as `Last-Event-ID`.
+/// Lists the breakers that have ever changed; all others are closed. Answers at once without `index`, or if a
+/// matching breaker has changed since. Otherwise it answers on the next change, or with the same list when
+/// `wait` is over. Send the answer's `index` with the next call, to any node. With
+/// `Accept: text/event-stream`, each change is an event `breakers` with the same content. Its `id` is the
+/// index; to resume, send it as `Last-Event-ID`.
 #[utoipa::path(
     get,
     path = "/api/v1/circuit-breakers/watch",

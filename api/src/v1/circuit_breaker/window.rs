@@ -22,8 +22,8 @@ pub enum WindowStatus {
     Unsaid,
 }
 
-/// One node's view of the target, from its own calls. A node stops sending as soon as it calls the target unhealthy. Unless
-/// `status` is `seen`, only `node_id` and `status` are present.
+/// One node's view of the target, from its own calls. A node stops sending as soon as it calls the target
+/// unhealthy. Unless `status` is `seen`, only `node_id` and `status` are present.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct WindowView {
     /// The node.
@@ -64,7 +64,8 @@ pub struct RestView {
     /// Until when.
     #[schema(value_type = String, format = DateTime)]
     pub until: Timestamp,
-    /// `retry_after`: the instance asked for a pause. `hub_fault`: the node could not call it because of a fault of its own.
+    /// `retry_after`: the instance asked for a pause. `hub_fault`: the node could not call it because of a
+    /// fault of its own.
     #[schema(value_type = crate::enums::RestReason)]
     pub reason: &'static str,
 }

@@ -41,9 +41,9 @@ impl From<BackupError> for Problem {
 
 /// Take a backup
 ///
-/// One file with everything that was acknowledged before the call, for `message-hub backup verify` and `restore`. It holds
-/// the signing secrets of all services: protect it like a password. The hub sends the file while creating it, at a limited
-/// rate; verify it after the download.
+/// One file with everything that was acknowledged before the call, for `message-hub backup verify` and
+/// `restore`. It holds the signing secrets of all services: protect it like a password. The hub sends the
+/// file while creating it, at a limited rate; verify it after the download.
 #[utoipa::path(
     get,
     path = "/api/v1/cluster/backup",

@@ -1,5 +1,5 @@
-//! Operator actions on the cluster: draining and removing nodes, handing over leadership, resuming after a restore, and
-//! finishing an upgrade.
+//! Operator actions on the cluster: draining and removing nodes, handing over leadership, resuming after a
+//! restore, and finishing an upgrade.
 
 use std::sync::Arc;
 
@@ -29,8 +29,8 @@ const MAX_BODY: usize = 16 << 10;
 
 /// Drain a node
 ///
-/// The node takes no more deliveries, hands over its leaderships and becomes unready, but keeps answering requests. The call
-/// returns when the node leads nothing.
+/// The node takes no more deliveries, hands over its leaderships and becomes unready, but keeps answering
+/// requests. The call returns when the node leads nothing.
 #[utoipa::path(
     post,
     path = "/api/v1/cluster/drain",
@@ -122,8 +122,8 @@ pub(super) async fn transfer(
 
 /// Remove a node
 ///
-/// The node leaves the cluster for good and cannot rejoin. If it leads, it hands over first. Refused if the cluster would
-/// lose its majority.
+/// The node leaves the cluster for good and cannot rejoin. If it leads, it hands over first. Refused if the
+/// cluster would lose its majority.
 #[utoipa::path(
     delete,
     path = "/api/v1/cluster/members/{id}",
@@ -158,9 +158,9 @@ pub(super) async fn remove(
 
 /// Resume a restored cluster
 ///
-/// The cluster then delivers messages and checks the health of services again. Transactions that were open in the backup stay
-/// paused: start their participants, then resume transactions. If the cluster delivers already, this only acknowledges the finding
-/// `data_loss`, if there is one.
+/// The cluster then delivers messages and checks the health of services again. Transactions that were open in
+/// the backup stay paused: start their participants, then resume transactions. If the cluster delivers
+/// already, this only acknowledges the finding `data_loss`, if there is one.
 #[utoipa::path(
     post,
     path = "/api/v1/cluster/resume",
@@ -197,9 +197,9 @@ pub(super) async fn resume(
 
 /// Finish an upgrade
 ///
-/// The nodes then also write formats that only their new version can read, so no node can go back to the previous version.
-/// A cluster that has kept all dead letters since version 0.1 begins to delete old ones seven days later.
-/// Has no effect if the upgrade is already finished.
+/// The nodes then also write formats that only their new version can read, so no node can go back to the
+/// previous version. A cluster that has kept all dead letters since version 0.1 begins to delete old ones
+/// seven days later. Has no effect if the upgrade is already finished.
 #[utoipa::path(
     post,
     path = "/api/v1/cluster/upgrade/finish",

@@ -71,10 +71,12 @@ pub struct UpgradeView {
     /// The oldest version that a node may run. It can read everything that is written.
     #[schema(value_type = String, example = "0.5.0")]
     pub oldest_version: &'static str,
-    /// The oldest version that a node may run once the upgrade is finished; the same if there is nothing to finish.
+    /// The oldest version that a node may run once the upgrade is finished; the same if there is nothing to
+    /// finish.
     #[schema(value_type = String, example = "0.6.0")]
     pub next_oldest_version: &'static str,
-    /// Nodes that run a version older than `next_oldest_version`. The upgrade can be finished when there are none.
+    /// Nodes that run a version older than `next_oldest_version`. The upgrade can be finished when there are
+    /// none.
     pub outdated_nodes: Vec<u64>,
     /// Present while a cluster that began with version 0.1 keeps all dead letters. Finishing the upgrade ends
     /// that, even if the two versions are the same.
@@ -148,7 +150,8 @@ pub struct GroupView {
     pub voters: Vec<u64>,
     /// The nodes that replicate but do not vote.
     pub learners: Vec<u64>,
-    /// If the answering node leads: the followers that get a snapshot, or do not catch up. Absent if there are none.
+    /// If the answering node leads: the followers that get a snapshot, or do not catch up. Absent if there
+    /// are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub catching_up: Vec<CatchUpView>,
 }
@@ -199,11 +202,12 @@ pub struct NodeView {
     pub draining: bool,
     /// Last entry that it has applied in each group, as reported to the answering node.
     pub applied: BTreeMap<String, u64>,
-    /// Its setting for encryption between nodes, as reported to the answering node: `off` (plaintext only), `allow` or
-    /// `require`; null if not reported yet.
+    /// Its setting for encryption between nodes, as reported to the answering node: `off` (plaintext only),
+    /// `allow` or `require`; null if not reported yet.
     #[schema(value_type = Option<crate::enums::Encryption>, required = true)]
     pub tls: Option<&'static str>,
-    /// Its checks that do not succeed, by name, as reported to the answering node. Its own `/health` shows all checks.
+    /// Its checks that do not succeed, by name, as reported to the answering node. Its own `/health` shows
+    /// all checks.
     pub troubles: BTreeMap<String, CheckView>,
 }
 

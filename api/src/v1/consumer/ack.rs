@@ -65,8 +65,8 @@ impl AckBatchInput {
 
 /// Acknowledge a message
 ///
-/// Ends a pulled or deferred message as `delivered`. This works for any open message that was handed out at least once, even
-/// after its lease, and it is safe to repeat the call.
+/// Ends a pulled or deferred message as `delivered`. This works for any open message that was handed out at
+/// least once, even after its lease, and it is safe to repeat the call.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/{id}/ack",

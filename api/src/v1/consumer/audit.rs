@@ -7,8 +7,8 @@ use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, write_audit_records};
 
-/// How many messages a node records in a minute for each caller, service and action. Workers that run with an operator's token
-/// would otherwise fill the store with audit records.
+/// How many messages a node records in a minute for each caller, service and action. Workers that run with an
+/// operator's token would otherwise fill the store with audit records.
 const MAX_PER_MINUTE: u64 = 10;
 
 /// The messages of one call that get audit records, as those of [`ChangeRequest::audited`].

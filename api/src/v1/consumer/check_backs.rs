@@ -1,4 +1,5 @@
-//! `GET /services/{name}/check-backs`: the hub cannot call a consumer, so the consumer fetches its check-backs.
+//! `GET /services/{name}/check-backs`: the hub cannot call a consumer, so the consumer fetches its
+//! check-backs.
 
 use std::sync::Arc;
 
@@ -37,7 +38,8 @@ pub(super) struct CheckBackView {
 
 /// List check-backs
 ///
-/// The held messages of this sender whose `check_after_seconds` have passed. Confirm or discard each, in this order.
+/// The held messages of this sender whose `check_after_seconds` have passed. Confirm or discard each, in this
+/// order.
 #[utoipa::path(
     get,
     path = "/api/v1/services/{name}/check-backs",

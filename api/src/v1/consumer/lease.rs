@@ -31,8 +31,9 @@ const MAX_LEASE_SECONDS: u32 = MAX_LEASE.as_secs() as u32;
 
 /// Return a message
 ///
-/// Ends the attempt of a pulled or deferred message as failed. The message is retried by its service's rules, or becomes a dead
-/// letter if it has no retry left or `reject` is set. 409 says that the attempt has ended already, for example with its lease.
+/// Ends the attempt of a pulled or deferred message as failed. The message is retried by its service's rules,
+/// or becomes a dead letter if it has no retry left or `reject` is set. 409 says that the attempt has ended
+/// already, for example with its lease.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/{id}/nack",
@@ -88,8 +89,8 @@ struct ReleaseInput {
 
 /// Release a lease
 ///
-/// Returns a message on which the consumer has not begun, for example because it shuts down. The message is due at once, and
-/// uses up no retry.
+/// Returns a message on which the consumer has not begun, for example because it shuts down. The message is
+/// due at once, and uses up no retry.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/{id}/release",
@@ -125,8 +126,8 @@ pub(super) async fn release(
 
 /// Extend a lease
 ///
-/// Sets the end of the lease on a pulled or deferred message. It can be extended again and again. 409 says that the attempt has
-/// ended already: stop the work, or finish it and acknowledge the message.
+/// Sets the end of the lease on a pulled or deferred message. It can be extended again and again. 409 says
+/// that the attempt has ended already: stop the work, or finish it and acknowledge the message.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/{id}/extend",

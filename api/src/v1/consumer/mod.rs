@@ -55,7 +55,8 @@ async fn read_summaries(
         .map_err(read_problem)
 }
 
-/// The message, if the caller is its consumer. For all others it does not exist. Only the hub consumes publications.
+/// The message, if the caller is its consumer. For all others it does not exist. Only the hub consumes
+/// publications.
 fn require_own(hub: &Hub, caller: &Caller, found: Option<Summary>) -> Result<Summary, Problem> {
     let is_topic = |summary: &Summary| hub.view.with(|state| state.topic(&summary.target).is_some());
     found.filter(|summary| caller.0.may_consume(&summary.target) && !is_topic(summary)).ok_or_else(no_message)

@@ -32,14 +32,15 @@ const DEFAULT_LEASE_SECONDS: u32 = 30;
 /// If a response is lost, its messages wait for this long.
 const MAX_LEASE_SECONDS: u32 = 300;
 const CONSUMER_STARTED: &str = "hub-consumer-started";
-/// A consumer also gets its messages while the control group has no leader, so it waits only this long for that group.
+/// A consumer also gets its messages while the control group has no leader, so it waits only this long for
+/// that group.
 const EXPEDITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Receive messages
 ///
-/// Leases due messages of a service with the mode `pull`. End each with `ack` or `nack`, or `extend` its lease. A lease that
-/// expires counts as a retry, and the message is due again. A paused service gets no messages. If the response is lost, call
-/// again: the messages return after their lease.
+/// Leases due messages of a service with the mode `pull`. End each with `ack` or `nack`, or `extend` its
+/// lease. A lease that expires counts as a retry, and the message is due again. A paused service gets no
+/// messages. If the response is lost, call again: the messages return after their lease.
 #[utoipa::path(
     post,
     path = "/api/v1/services/{name}/receive",
@@ -109,7 +110,8 @@ async fn expedite_nacked(hub: &Hub, service: &ServiceName) {
     }
 }
 
-/// Fails unless the service pulls. Asks the cluster before it refuses, because the service may just have registered.
+/// Fails unless the service pulls. Asks the cluster before it refuses, because the service may just have
+/// registered.
 async fn require_pull(hub: &Hub, name: &ServiceName) -> Result<(), Problem> {
     let mode =
         |state: hub_core::control::State| state.services.get(name).map(|service| service.delivery.mode);

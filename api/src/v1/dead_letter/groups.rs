@@ -1,4 +1,5 @@
-//! Groups dead letters by target, type and cause, to show what went wrong without going through thousands of them.
+//! Groups dead letters by target, type and cause, to show what went wrong without going through thousands of
+//! them.
 
 use std::sync::Arc;
 
@@ -50,7 +51,8 @@ pub struct DeadLetterGroup {
     /// Their type.
     #[schema(value_type = String)]
     pub message_type: Arc<str>,
-    /// What the target has said in its last response or nack; null if nothing, or if the caller may not read contents.
+    /// What the target has said in its last response or nack; null if nothing, or if the caller may not read
+    /// contents.
     #[schema(required = true, example = "validation failed")]
     pub target_reason: Option<String>,
     /// How many there are.
@@ -64,7 +66,8 @@ pub struct DeadLetterGroup {
     /// One of them, as an example: the message that was accepted last.
     #[schema(value_type = String, format = "uuid")]
     pub example: MessageId,
-    /// The parameters with which `GET /dead-letters` lists exactly this group. As the filter of a job, they take exactly this group.
+    /// The parameters with which `GET /dead-letters` lists exactly this group. As the filter of a job, they
+    /// take exactly this group.
     pub filter: DeadLetterFilter,
 }
 
@@ -141,15 +144,16 @@ pub(crate) fn exact_cause(text: &str) -> Arc<str> {
     if text == NONE { "".into() } else { text.into() }
 }
 
-/// A reason may quote the content, and `messages:track` lists the messages of all services without their contents.
+/// A reason may quote the content, and `messages:track` lists the messages of all services without their
+/// contents.
 fn may_read_reasons(caller: &Caller) -> bool {
     caller.0.has_scope(Scope::MessagesAdmin) || !caller.can_see_all()
 }
 
 /// Group dead letters
 ///
-/// By service, reason, error, type and the target's reason, so that you see what went wrong before you look at single messages.
-/// Counts the newest 10,000 dead letters; may lag slightly behind writes.
+/// By service, reason, error, type and the target's reason, so that you see what went wrong before you look
+/// at single messages. Counts the newest 10,000 dead letters; may lag slightly behind writes.
 #[utoipa::path(
     get,
     path = "/api/v1/dead-letters/groups",

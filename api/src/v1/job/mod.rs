@@ -1,6 +1,7 @@
 //! Bulk jobs: one request for many dead letters, or for many messages.
 //!
-//! `parse` reads its spec, `preview` shows its matches, `operate` begins and stops jobs, and `read` shows them.
+//! `parse` reads its spec, `preview` shows its matches, `operate` begins and stops jobs, and `read` shows
+//! them.
 
 mod operate;
 mod parse;

@@ -31,9 +31,10 @@ const MAX_BODY: usize = 128 << 10;
 
 /// Replay or discard many dead letters
 ///
-/// The job takes the dead letters that match and died before it began, newest first, and each only once. It survives the end
-/// of any node. It fills at most half of the space that scheduled messages leave in a target's backlog, and waits for room
-/// with the rest. With `dry_run`, the answer is 200 with the number of matches and the newest of them, and nothing changes.
+/// The job takes the dead letters that match and died before it began, newest first, and each only once. It
+/// survives the end of any node. It fills at most half of the space that scheduled messages leave in a
+/// target's backlog, and waits for room with the rest. With `dry_run`, the answer is 200 with the number of
+/// matches and the newest of them, and nothing changes.
 #[utoipa::path(
     post,
     path = "/api/v1/dead-letters/jobs",
@@ -60,9 +61,10 @@ pub(super) async fn begin_with_letters(
 
 /// Cancel, resend or erase many messages
 ///
-/// `cancel` takes messages that wait, and those whose running attempt fails. `resend` sends messages that have ended again as new
-/// ones; `resent_from` in their metadata is the old id. `erase` removes the content of messages that have ended, and of each ended
-/// saga with a step that matches. A dry run shows what the job leaves alone. Otherwise as for dead letters.
+/// `cancel` takes messages that wait, and those whose running attempt fails. `resend` sends messages that
+/// have ended again as new ones; `resent_from` in their metadata is the old id. `erase` removes the content
+/// of messages that have ended, and of each ended saga with a step that matches. A dry run shows what the job
+/// leaves alone. Otherwise as for dead letters.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/jobs",
@@ -181,7 +183,8 @@ fn job_from_reply(changed: ChangeResult) -> Result<Arc<Job>, Problem> {
 
 /// Stop a job on dead letters
 ///
-/// It finishes what it has begun, about a second's worth; the rest stays as it is. A job that has ended is shown as it ended.
+/// It finishes what it has begun, about a second's worth; the rest stays as it is. A job that has ended is
+/// shown as it ended.
 #[utoipa::path(
     delete,
     path = "/api/v1/dead-letters/jobs/{id}",
@@ -205,7 +208,8 @@ pub(super) async fn stop_with_letters(
 
 /// Stop a job on messages
 ///
-/// It finishes what it has begun, about a second's worth; the rest stays as it is. A job that has ended is shown as it ended.
+/// It finishes what it has begun, about a second's worth; the rest stays as it is. A job that has ended is
+/// shown as it ended.
 #[utoipa::path(
     delete,
     path = "/api/v1/messages/jobs/{id}",

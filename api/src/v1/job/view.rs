@@ -52,10 +52,12 @@ pub struct JobPreview<'a> {
     pub newest: Vec<MessageView<'a>>,
     /// Messages that meet the filter, but that the job leaves alone. They are not part of `matched`.
     pub excluded: Vec<JobExclusion>,
-    /// Pass this as `died_before` or `created_before`, so that the job takes nothing that came after this preview.
+    /// Pass this as `died_before` or `created_before`, so that the job takes nothing that came after this
+    /// preview.
     #[schema(value_type = String, format = DateTime)]
     pub cutoff: Timestamp,
-    /// Set if the filter of a resend reaches further back than the history. Messages that ended before this time are deleted.
+    /// Set if the filter of a resend reaches further back than the history. Messages that ended before this
+    /// time are deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub history_since: Option<Timestamp>,
@@ -64,7 +66,8 @@ pub struct JobPreview<'a> {
 /// Messages that a job leaves alone for one reason.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct JobExclusion {
-    /// `unreleased`, `expired`, `saga`, `ordered`, `resent`, `topic_copy`, `erased`, `open`, `dead_letter`, `open_saga` or `damaged`.
+    /// `unreleased`, `expired`, `saga`, `ordered`, `resent`, `topic_copy`, `erased`, `open`, `dead_letter`,
+    /// `open_saga` or `damaged`.
     #[schema(value_type = String, example = "unreleased")]
     pub reason: &'static str,
     /// The reason as readable text.
@@ -92,8 +95,8 @@ pub struct JobView {
     pub subscriber: Option<String>,
     /// Maximum rate.
     pub rate_per_second: u32,
-    /// Its state. A `waiting` job goes on when the backlog of `waiting_for` has room or, if it cancels, when the running attempts
-    /// at that service have ended.
+    /// Its state. A `waiting` job goes on when the backlog of `waiting_for` has room or, if it cancels, when
+    /// the running attempts at that service have ended.
     #[schema(value_type = crate::enums::JobStatus)]
     pub status: &'static str,
     /// The service that it waits for.
@@ -104,7 +107,8 @@ pub struct JobView {
     pub matched: Option<u64>,
     /// Messages that it has dealt with.
     pub done: u64,
-    /// Messages that had changed or expired when their turn came. For an erasure, also those that have not ended.
+    /// Messages that had changed or expired when their turn came. For an erasure, also those that have not
+    /// ended.
     pub skipped: u64,
     /// Messages that the store refused for good, or that retention deleted before a backfill got to them.
     pub failed: u64,

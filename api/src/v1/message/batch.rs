@@ -50,10 +50,10 @@ pub struct BatchInput {
 
 /// Send several messages
 ///
-/// Each message is accepted or refused on its own, and the answer is 200 even if all fail. With `atomic=true`, all are
-/// accepted or none. Each message counts under the rate limits. If the caller exceeds its limit, the whole batch is refused
-/// (429); if a target's limit is exceeded, only the messages for that target. With an `Idempotency-Key`, message `i` has the
-/// key `{key}#{i}`, unless it brings its own.
+/// Each message is accepted or refused on its own, and the answer is 200 even if all fail. With
+/// `atomic=true`, all are accepted or none. Each message counts under the rate limits. If the caller exceeds
+/// its limit, the whole batch is refused (429); if a target's limit is exceeded, only the messages for that
+/// target. With an `Idempotency-Key`, message `i` has the key `{key}#{i}`, unless it brings its own.
 ///
 /// A batch in which any message has an `ordering_key` is always atomic, and the order of its list counts.
 #[utoipa::path(
@@ -123,7 +123,8 @@ pub(super) async fn send_batch(
     };
 
     if !atomic && items.iter().any(|item| has_ordering_key(item)) {
-        // Otherwise, the batch could be written in parallel parts, and a message could overtake one that was refused.
+        // Otherwise, the batch could be written in parallel parts, and a message could overtake one that was
+        // refused.
         atomic = true;
         if body.bytes.len() > options.max_atomic_bytes {
             let detail = format!(
@@ -187,7 +188,8 @@ fn attribute_all<T>(admission: &Admission<'_>, items: &[&str], outcomes: &mut [R
     }
 }
 
-/// Whether a message has an ordering key, valid or not. Parses only those that may have one, by its name or behind an escape.
+/// Whether a message has an ordering key, valid or not. Parses only those that may have one, by its name or
+/// behind an escape.
 fn has_ordering_key(text: &str) -> bool {
     (text.contains("ordering_key") || text.contains("\\u00"))
         && Draft::parse(text).is_ok_and(|draft| {
@@ -275,7 +277,8 @@ async fn accept_all(
     Ok(outcomes)
 }
 
-/// Stores the messages, and adds them to their transactions. If the outcome is unknown, the problem lists `ids`.
+/// Stores the messages, and adds them to their transactions. If the outcome is unknown, the problem lists
+/// `ids`.
 async fn store_messages(
     hub: &Hub,
     messages: Vec<NewMessage>,

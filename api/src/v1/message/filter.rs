@@ -10,7 +10,8 @@ use crate::hub::Hub;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
 
-/// Scopes that allow reading messages. The last two show those of all services; [`Scope::MessagesTrack`] hides their contents.
+/// Scopes that allow reading messages. The last two show those of all services; [`Scope::MessagesTrack`]
+/// hides their contents.
 pub(crate) const READERS: [Scope; 3] = [Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin];
 const DEFAULT_LIMIT: u32 = 50;
 pub(crate) const MAX_LIMIT: u32 = 500;
@@ -48,7 +49,8 @@ impl ListQuery {
     }
 }
 
-/// Reads the query of a list. `target` is the name of the parameter for the target; dead letters have no `status`.
+/// Reads the query of a list. `target` is the name of the parameter for the target; dead letters have no
+/// `status`.
 pub(crate) async fn list_query(
     hub: &Hub,
     mut params: Params,

@@ -44,7 +44,8 @@ impl OriginalMessage {
         Ok(found.map_err(read_problem)?.filter(|record| caller.can_see(&record.message)))
     }
 
-    /// Completes the new message. The store checks the status of the original, because it must recognise a repeat first.
+    /// Completes the new message. The store checks the status of the original, because it must recognise a
+    /// repeat first.
     pub(super) async fn apply(
         self,
         admission: &Admission<'_>,

@@ -211,7 +211,8 @@ pub(super) async fn explain_wait(
     Ok((held_back_by, waiting_for))
 }
 
-/// What holds a message; `None` if that ended meanwhile. Asks the store only if the control state does not know.
+/// What holds a message; `None` if that ended meanwhile. Asks the store only if the control state does not
+/// know.
 async fn held_by(hub: &Hub, record: &Record, state: &control::State) -> Result<Option<HeldBy>, Problem> {
     if record.message.publication().is_some() {
         return Ok(Some(HeldBy::Hold(HoldKind::Backfill)));
@@ -237,8 +238,8 @@ pub(super) async fn read_hold(
     Ok(found.into_iter().find(|held| held.id == id).map(|held| held.hold))
 }
 
-/// Whether the target's breaker holds the message back. If so, the message is not tried before the breaker allows a call, even if
-/// it is due.
+/// Whether the target's breaker holds the message back. If so, the message is not tried before the breaker
+/// allows a call, even if it is due.
 fn apply_breaker_delay(hub: &Hub, record: &mut Record) -> bool {
     let waits = is_queued(record);
     let Some(at) = hub.breakers.retry_at(&record.message.target).filter(|_| waits) else { return false };
@@ -256,7 +257,8 @@ fn delay_until(record: &mut Record, at: Timestamp) {
     record.retry_at = Some(own.map_or(at, |own| own.max(at)));
 }
 
-/// Removes the time of the next attempt if it has passed while something other than time holds the message back, such as a pause.
+/// Removes the time of the next attempt if it has passed while something other than time holds the message
+/// back, such as a pause.
 fn clear_overdue_attempt_time(record: &mut Record, state: &control::State, now: Timestamp) {
     if record.retry_at.is_some_and(|at| at <= now)
         && service_blocker(&record.message.target, state, now).is_some()
@@ -300,7 +302,8 @@ async fn limited_by(hub: &Hub, record: &Record, state: &control::State) -> Optio
     Some(LimitedBy::new(bottleneck?, state.services.get(target)?))
 }
 
-/// Caches a final message, since clients often ask for it again. It is not cached for longer than the store keeps it.
+/// Caches a final message, since clients often ask for it again. It is not cached for longer than the store
+/// keeps it.
 async fn cache_if_final(hub: &Hub, record: &Record) {
     let Some(ended) = record.processed_at.filter(|_| is_cacheable(record.status)) else { return };
     let left = ended.plus(hub.options.get().retention).since(hub.clock.now());
@@ -311,9 +314,9 @@ async fn cache_if_final(hub: &Hub, record: &Record) {
 
 /// List messages
 ///
-/// Newest first, without attempts. Lists may lag slightly behind writes. A page may hold fewer than `limit` messages although
-/// more follow: only a null `next_cursor` marks the end. If matches are rare, a call searches for about a second, and
-/// `searched_to` says how far it has got.
+/// Newest first, without attempts. Lists may lag slightly behind writes. A page may hold fewer than `limit`
+/// messages although more follow: only a null `next_cursor` marks the end. If matches are rare, a call
+/// searches for about a second, and `searched_to` says how far it has got.
 #[utoipa::path(
     get,
     path = "/api/v1/messages",
@@ -370,8 +373,8 @@ pub(super) async fn list(
 
 /// Cancel a message
 ///
-/// Possible only while no node has claimed it for delivery. A `held` message cannot be cancelled: its sender or its
-/// transaction decides. `may_have_arrived: false` guarantees that the target never gets the message.
+/// Possible only while no node has claimed it for delivery. A `held` message cannot be cancelled: its sender
+/// or its transaction decides. `may_have_arrived: false` guarantees that the target never gets the message.
 #[utoipa::path(
     delete,
     path = "/api/v1/messages/{id}",
@@ -404,7 +407,8 @@ pub(super) async fn cancel(
     audited_unless_sender(&hub, &change, "message.cancel", (id, is_own), work).await
 }
 
-/// The problem of a cancellation during an attempt. A consumer's lease may last for hours, so it says how to end that.
+/// The problem of a cancellation during an attempt. A consumer's lease may last for hours, so it says how to
+/// end that.
 async fn delivering_conflict(hub: &Hub, id: MessageId, deadline: Instant) -> Problem {
     let found = hub
         .store_call(deadline, hub.consumer_queue.statuses(&[id], Consistency::Linearizable, deadline))

@@ -1,4 +1,5 @@
-//! Fills a page of messages. A store reads only so many rows for one page, so a rare filter takes many of its pages.
+//! Fills a page of messages. A store reads only so many rows for one page, so a rare filter takes many of its
+//! pages.
 
 use std::cmp::Reverse;
 
@@ -18,7 +19,8 @@ pub(crate) struct FoundMessages {
     pub(crate) searched_to: Option<Timestamp>,
 }
 
-/// The newest messages that match. The stores keep no index of the ordering keys of ended messages, so `key` is compared here.
+/// The newest messages that match. The stores keep no index of the ordering keys of ended messages, so `key`
+/// is compared here.
 pub(crate) async fn search(
     hub: &Hub,
     query: &ListQuery,

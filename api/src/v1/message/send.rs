@@ -42,15 +42,16 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Send a message
 ///
-/// The answer is sent once the message is on stable storage. With an `Idempotency-Key`, the request can be repeated safely:
-/// for 24 hours by default, the same key and body get the id of the first message, with its present `status`. Repeats count under the rate
-/// limits, like every valid and permitted message. Messages refused by a limit do not count.
+/// The answer is sent once the message is on stable storage. With an `Idempotency-Key`, the request can be
+/// repeated safely: for 24 hours by default, the same key and body get the id of the first message, with its
+/// present `status`. Repeats count under the rate limits, like every valid and permitted message. Messages
+/// refused by a limit do not count.
 ///
 /// With a `transaction_id`, the message is `held`, and delivered only if that transaction commits.
 ///
-/// With `wait`, the answer is 200 with the target's reply if the message ends, or becomes a dead letter, in that time. Otherwise
-/// it is 202 with the reason, and the message goes on. A repeat with the same key waits for the same message, and gets 404 if that has
-/// ended and is deleted.
+/// With `wait`, the answer is 200 with the target's reply if the message ends, or becomes a dead letter, in
+/// that time. Otherwise it is 202 with the reason, and the message goes on. A repeat with the same key waits
+/// for the same message, and gets 404 if that has ended and is deleted.
 #[utoipa::path(
     post,
     path = "/api/v1/messages",
@@ -238,8 +239,8 @@ fn store_problem(id: MessageId, error: StoreError) -> Problem {
     if unknown { problem.message_id(id) } else { problem }
 }
 
-/// Waits for the end of an accepted message. Whatever happens meanwhile, the message is accepted, so this fails only for a repeat
-/// whose key has outlived its message.
+/// Waits for the end of an accepted message. Whatever happens meanwhile, the message is accepted, so this
+/// fails only for a repeat whose key has outlived its message.
 async fn reply_response(
     hub: &Hub,
     caller: &Caller,

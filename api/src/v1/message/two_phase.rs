@@ -23,8 +23,8 @@ use crate::v1::control::ChangeRequest;
 
 /// Confirm a held message
 ///
-/// Call this when the sender's own work is done: the hub then delivers the message, which was sent with `?hold=true`. It is
-/// safe to repeat the call.
+/// Call this when the sender's own work is done: the hub then delivers the message, which was sent with
+/// `?hold=true`. It is safe to repeat the call.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/{id}/confirm",
@@ -51,8 +51,8 @@ pub(super) async fn confirm(
 
 /// Discard a held message
 ///
-/// Call this when the sender's own work was not done: the hub then drops the message, which was sent with `?hold=true`. It is
-/// safe to repeat the call.
+/// Call this when the sender's own work was not done: the hub then drops the message, which was sent with
+/// `?hold=true`. It is safe to repeat the call.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/{id}/discard",
@@ -88,7 +88,8 @@ struct HoldDecision {
     is_applied: fn(Status) -> bool,
 }
 
-/// Applies a decision to a message, and shows the state afterwards. Has no effect on a message that is no longer held.
+/// Applies a decision to a message, and shows the state afterwards. Has no effect on a message that is no
+/// longer held.
 async fn apply_decision(
     hub: &Hub,
     change: &ChangeRequest,
@@ -128,8 +129,8 @@ async fn apply_decision(
     audited_unless_sender(hub, change, action, (id, is_own), work).await
 }
 
-/// Ends the hold of a message, unless a transaction decides about it. If that transaction is known nowhere, only an administrator
-/// can decide. Returns the state afterwards.
+/// Ends the hold of a message, unless a transaction decides about it. If that transaction is known nowhere,
+/// only an administrator can decide. Returns the state afterwards.
 async fn end_hold(hub: &Hub, caller: &Caller, id: MessageId, end: HoldResolution) -> Result<Status, Problem> {
     let deadline = hub.deadline();
     if let Some(HoldKind::Transaction(transaction)) = read_hold(hub, id, deadline).await? {
@@ -146,8 +147,8 @@ async fn end_hold(hub: &Hub, caller: &Caller, id: MessageId, end: HoldResolution
     given.into_iter().next().flatten().ok_or_else(no_message)
 }
 
-/// Whether the control state or the archive has a transaction. The archive counts whichever cluster wrote it, because the hub
-/// decides about held messages by it, too.
+/// Whether the control state or the archive has a transaction. The archive counts whichever cluster wrote it,
+/// because the hub decides about held messages by it, too.
 async fn transaction_exists(hub: &Hub, id: TransactionId, deadline: Instant) -> Result<bool, Problem> {
     if hub.view.current().transactions.get(id).is_some() {
         return Ok(true);

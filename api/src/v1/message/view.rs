@@ -1,4 +1,5 @@
-//! Turns stored messages into the responses of `hub_types::message`. Content and metadata are borrowed, and shown unchanged.
+//! Turns stored messages into the responses of `hub_types::message`. Content and metadata are borrowed, and
+//! shown unchanged.
 
 use std::borrow::Cow;
 
@@ -78,7 +79,8 @@ fn message_view<'a>(
     if caller.can_read_content(record) { Ok(view) } else { without_contents(view) }
 }
 
-/// The store does not know that it has lost writes, so it takes each message that expires while held for never released.
+/// The store does not know that it has lost writes, so it takes each message that expires while held for
+/// never released.
 fn error_message<'a>(state: &State, record: &'a Record) -> Option<&'a str> {
     match record.error_message.as_deref() {
         Some(NEVER_RELEASED) if state.may_have_lost_writes(record.message.id) => Some(RELEASE_UNKNOWN),
@@ -108,7 +110,8 @@ fn copy_view((subscriber, id): (ServiceName, MessageId)) -> CopyView {
     CopyView { target_service: subscriber.to_string(), id }
 }
 
-/// What became of a message, for its sender. The client's type is released, so it cannot get the other fields.
+/// What became of a message, for its sender. The client's type is released, so it cannot get the other
+/// fields.
 #[derive(Serialize)]
 pub(super) struct EndedView {
     #[serde(flatten)]
@@ -148,8 +151,8 @@ pub struct CancelledView {
     /// `cancelled`.
     #[schema(value_type = crate::enums::MessageStatus)]
     pub status: Status,
-    /// True if the target may have received it in an earlier attempt, whatever it answered. False guarantees that it never
-    /// did, and never will.
+    /// True if the target may have received it in an earlier attempt, whatever it answered. False guarantees
+    /// that it never did, and never will.
     pub may_have_arrived: bool,
 }
 
@@ -162,7 +165,8 @@ pub struct HeldView {
     /// Its current state.
     #[schema(value_type = crate::enums::MessageStatus)]
     pub status: Status,
-    /// `true` after a discard if the store has lost writes since the message was accepted: it may have been released and delivered.
+    /// `true` after a discard if the store has lost writes since the message was accepted: it may have been
+    /// released and delivered.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     pub may_have_arrived: bool,

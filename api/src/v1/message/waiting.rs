@@ -32,8 +32,8 @@ pub(super) fn joined_transaction(id: MessageId, state: &State) -> Option<Transac
     all.find(|transaction| transaction.messages.contains(&id)).map(|transaction| transaction.id)
 }
 
-/// Finds the reason. `planned` is when the message's own schedule lets it go, and `held_back_by` what delays it beyond that,
-/// until `record.retry_at`. `held_by` is `None` unless the message is held.
+/// Finds the reason. `planned` is when the message's own schedule lets it go, and `held_back_by` what delays
+/// it beyond that, until `record.retry_at`. `held_by` is `None` unless the message is held.
 pub(super) fn waiting_for(
     record: &Record,
     held_by: Option<&HeldBy>,
@@ -199,7 +199,8 @@ fn undecided(sender: &ServiceName, state: &State) -> String {
     format!("{waits}, and the hub cannot ask, because {sender} {why}: {helps}")
 }
 
-/// A dead letter. If its target refused it for good, only other content helps, and the target's answer may say what is wrong.
+/// A dead letter. If its target refused it for good, only other content helps, and the target's answer may
+/// say what is wrong.
 pub(super) fn dead_lettered(record: &Record, now: Timestamp) -> WaitingFor {
     let mut wait = dead_letter_advice(record, now);
     if record.is_dead_head() && !record.is_expired_head(now) {
@@ -242,7 +243,8 @@ fn dead_letter_advice(record: &Record, now: Timestamp) -> WaitingFor {
     WaitingFor::new("replay", format!("the hub has given up: {why}")).action(command::dead_letters_replay(id))
 }
 
-/// Whether only other content helps a dead letter. Its command depends on what the caller may read; see [`correction_command`].
+/// Whether only other content helps a dead letter. Its command depends on what the caller may read; see
+/// [`correction_command`].
 pub(super) fn needs_correction(record: &Record) -> bool {
     record.status == Status::DeadLetter
         && record.message.saga_id().is_none()

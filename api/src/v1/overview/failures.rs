@@ -45,7 +45,8 @@ pub(super) async fn retry_findings(
     retries
 }
 
-/// Adds the last error to the first findings about dead letters and open breakers, and the target's reason to a stuck saga.
+/// Adds the last error to the first findings about dead letters and open breakers, and the target's reason to
+/// a stuck saga.
 pub(super) async fn add_causes(
     hub: &Hub,
     caller: &Caller,

@@ -37,9 +37,11 @@ const SLOW_THRESHOLD: Duration = Duration::from_secs(60);
 /// Something that is wrong, or that an operator should know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Finding {
-    /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`,
-    /// `transactions_stuck`, `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-    /// `access_denied`, `outbox`, `refused`, `undecided`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+    /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`,
+    /// `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `dead_letters`,
+    /// `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`,
+    /// `outbox`, `refused`, `undecided`, `unknown_transactions`, or what messages wait for: `cluster_resume`,
+    /// `registration`, `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.
@@ -57,7 +59,8 @@ pub struct Finding {
     pub code: Option<String>,
     /// How many messages it concerns.
     pub messages: u64,
-    /// With `data_loss`: the committed transactions that are known to have lost a message. With `unknown_transactions`: at most 100 of these.
+    /// With `data_loss`: the committed transactions that are known to have lost a message. With
+    /// `unknown_transactions`: at most 100 of these.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false, value_type = Vec<String>)]
     pub transactions: Vec<TransactionId>,
@@ -229,7 +232,8 @@ fn cluster_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
     found
 }
 
-/// What threatens the cluster although all its nodes seem to answer: one has just stopped, or only one or two are left.
+/// What threatens the cluster although all its nodes seem to answer: one has just stopped, or only one or two
+/// are left.
 fn quorum_finding(inputs: &Inputs<'_>, own: &[Trouble]) -> Option<Finding> {
     let nodes = &inputs.cluster.nodes;
     let voters = &inputs.cluster.control.voters;
@@ -260,13 +264,14 @@ fn quorum_finding(inputs: &Inputs<'_>, own: &[Trouble]) -> Option<Finding> {
     Some(Finding::new("node_away", severity, explanation, &command::cluster_status()))
 }
 
-/// Whether all nodes are live, and each group can lose one. A cluster that grows is not there yet: newcomers vote in `control`
-/// before they have copied the database of `messages`.
+/// Whether all nodes are live, and each group can lose one. A cluster that grows is not there yet: newcomers
+/// vote in `control` before they have copied the database of `messages`.
 pub(super) fn is_fully_redundant(cluster: &ClusterStatus) -> bool {
     cluster.groups().all(|(_, group)| group.voters.len() > 2) && cluster.nodes.iter().all(|node| node.live)
 }
 
-/// Whether the cluster has ever had more than one node: the first one has the id 1. Each restore gives its only node the next id.
+/// Whether the cluster has ever had more than one node: the first one has the id 1. Each restore gives its
+/// only node the next id.
 fn was_multi_node(state: &State) -> bool {
     usize::try_from(state.last_node.0).is_ok_and(|last| last > 1 + state.origins.len())
 }

@@ -1,4 +1,5 @@
-//! The state of the whole hub at a glance: what is wrong, how much waits, and how much passed in the last hour.
+//! The state of the whole hub at a glance: what is wrong, how much waits, and how much passed in the last
+//! hour.
 
 mod access;
 mod failures;
@@ -61,7 +62,8 @@ pub struct OverviewView {
     /// All messages together; absent while the message store does not answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages: Option<MessageCounts>,
-    /// Messages accepted and delivered in each minute of the last hour, oldest first. It begins when the answering node started.
+    /// Messages accepted and delivered in each minute of the last hour, oldest first. It begins when the
+    /// answering node started.
     pub minutes: Vec<MinuteView>,
 }
 
@@ -95,7 +97,8 @@ impl MessageCounts {
 
 /// Show what is wrong
 ///
-/// One finding for each cause, with its next step. Also the number of messages, and the traffic of the last hour.
+/// One finding for each cause, with its next step. Also the number of messages, and the traffic of the last
+/// hour.
 #[utoipa::path(
     get,
     path = "/api/v1/overview",
@@ -164,8 +167,8 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     Ok(control.respond(&hub, Json(view)))
 }
 
-/// Whether the cluster would lose its majority with this node. The others are asked now, as for `cluster quorum`: the status
-/// still counts a node as live for seconds after its last response.
+/// Whether the cluster would lose its majority with this node. The others are asked now, as for
+/// `cluster quorum`: the status still counts a node as live for seconds after its last response.
 async fn is_fragile(hub: &Hub, cluster: &ClusterStatus) -> bool {
     is_fully_redundant(cluster)
         && hub.cluster.quorum_without(cluster.node_id).await.is_some_and(|quorum| !quorum.safe)

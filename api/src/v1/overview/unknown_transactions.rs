@@ -1,5 +1,6 @@
-//! Finds the held messages whose transaction is known nowhere: a restore, a recovery or a loss of writes has erased its outcome.
-//! They wait for an operator. The finding is read from the store, so it lasts as long as they do.
+//! Finds the held messages whose transaction is known nowhere: a restore, a recovery or a loss of writes has
+//! erased its outcome. They wait for an operator. The finding is read from the store, so it lasts as long as
+//! they do.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

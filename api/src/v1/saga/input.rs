@@ -46,7 +46,8 @@ pub(super) struct SagaInput<'a> {
     tenant: Option<String>,
 }
 
-/// The message that the sender service gets once the saga is completed or compensated. Its content is a `SagaEnd`.
+/// The message that the sender service gets once the saga is completed or compensated. Its content is a
+/// `SagaEnd`.
 #[derive(ToSchema)]
 struct SagaEndInput<'a> {
     /// Type of the message.

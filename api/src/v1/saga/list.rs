@@ -88,8 +88,9 @@ struct FoundSagas {
 
 /// List sagas
 ///
-/// The open ones, oldest first. With a final `status` or an `idempotency_key`, also those that have ended in the last 7 days, newest
-/// first. Such a page may be short although more follow: see `searched_to`. Without `cluster:admin`: those that the caller started.
+/// The open ones, oldest first. With a final `status` or an `idempotency_key`, also those that have ended in
+/// the last 7 days, newest first. Such a page may be short although more follow: see `searched_to`. Without
+/// `cluster:admin`: those that the caller started.
 #[utoipa::path(
     get,
     path = "/api/v1/sagas",

@@ -1,6 +1,7 @@
 //! Finds a saga, in the control state or in the archive, and waits for it.
 //!
-//! The control state forgets no saga before the archive has it. So the archive is read after the state that lacks it.
+//! The control state forgets no saga before the archive has it. So the archive is read after the state that
+//! lacks it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -82,7 +83,8 @@ impl FoundSaga {
         }
     }
 
-    /// Waits until the saga has ended or is stuck, or the wait is over. Then it has the newest state that this node knows.
+    /// Waits until the saga has ended or is stuck, or the wait is over. Then it has the newest state that
+    /// this node knows.
     pub(super) async fn wait(&mut self, hub: &Hub, long_poll: &LongPoll<'_>) {
         if !self.saga.is_active() {
             return;

@@ -28,13 +28,15 @@ use crate::v1::control::ChangeRequest;
 use crate::v1::transaction_lookup::SCOPES;
 
 const MAX_BODY_BYTES: usize = 4 << 10;
-/// No saga is stuck at this message. A command with it is refused, unless it repeats a request that has succeeded.
+/// No saga is stuck at this message. A command with it is refused, unless it repeats a request that has
+/// succeeded.
 const NO_MESSAGE: MessageId = MessageId(uuid::Uuid::nil());
 
 /// Abort a saga
 ///
-/// The saga cancels its current action, and compensates. If that action is the last one and succeeds first, the saga completes.
-/// Refused once the saga has reached its pivot. A repeat changes nothing. After a restore, it needs `cluster:admin`.
+/// The saga cancels its current action, and compensates. If that action is the last one and succeeds first,
+/// the saga completes. Refused once the saga has reached its pivot. A repeat changes nothing. After a
+/// restore, it needs `cluster:admin`.
 #[utoipa::path(
     post,
     path = "/api/v1/sagas/{id}/abort",
@@ -76,8 +78,8 @@ pub(super) async fn abort(
 
 /// Retry a stuck saga
 ///
-/// Discards its dead letter, and sends the same action or compensation as a new message. After a restore, a saga that has not
-/// reached its pivot repeats all its actions, without a timeout.
+/// Discards its dead letter, and sends the same action or compensation as a new message. After a restore, a
+/// saga that has not reached its pivot repeats all its actions, without a timeout.
 #[utoipa::path(
     post,
     path = "/api/v1/sagas/{id}/retry",
@@ -109,8 +111,8 @@ pub(super) async fn retry(
 
 /// Resolve a stuck saga by hand
 ///
-/// Discards its dead letter. With `done`, the saga goes on as if the message had been delivered. With `failed`, it compensates the
-/// steps before its pivot.
+/// Discards its dead letter. With `done`, the saga goes on as if the message had been delivered. With
+/// `failed`, it compensates the steps before its pivot.
 #[utoipa::path(
     post,
     path = "/api/v1/sagas/{id}/resolve",
@@ -176,8 +178,8 @@ fn stuck_message(saga: &Saga) -> Option<MessageId> {
     saga.stuck_reason().map(|_| saga.current.message)
 }
 
-/// Ends the message of a stuck saga, so that nobody can deliver it after the saga has gone on. Returns its final state; `None` if
-/// it was deleted. If this node dies afterwards, the saga just stays stuck.
+/// Ends the message of a stuck saga, so that nobody can deliver it after the saga has gone on. Returns its
+/// final state; `None` if it was deleted. If this node dies afterwards, the saga just stays stuck.
 async fn withdraw(hub: &Hub, id: MessageId) -> Result<Option<Status>, Problem> {
     let deadline = hub.deadline();
     match hub.store_call(deadline, hub.store.discard(id, deadline)).await? {

@@ -17,7 +17,8 @@ use crate::v1::transaction_lookup::SCOPES;
 
 /// Show a saga
 ///
-/// For the caller that started it, and with `cluster:admin`. A saga can be read for at least 7 days after its end.
+/// For the caller that started it, and with `cluster:admin`. A saga can be read for at least 7 days after its
+/// end.
 #[utoipa::path(
     get,
     path = "/api/v1/sagas/{id}",

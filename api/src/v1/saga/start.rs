@@ -33,9 +33,10 @@ use crate::v1::transaction_lookup::SCOPES;
 
 /// Start a saga
 ///
-/// The hub sends the actions one after the other. If one fails before the pivot, it sends the compensations in reverse order. The
-/// token also needs `messages:send` or `messages:admin`, and each action counts under the rate limits. With an `Idempotency-Key`,
-/// the request can be repeated safely: the same key and body refer to the same saga, for at least 7 days after its end.
+/// The hub sends the actions one after the other. If one fails before the pivot, it sends the compensations
+/// in reverse order. The token also needs `messages:send` or `messages:admin`, and each action counts under
+/// the rate limits. With an `Idempotency-Key`, the request can be repeated safely: the same key and body
+/// refer to the same saga, for at least 7 days after its end.
 #[utoipa::path(
     post,
     path = "/api/v1/sagas",
@@ -81,8 +82,8 @@ pub(super) async fn start(
     hub.shed(ShedClass::of(Priority::default()))?;
     let long_poll = LongPoll::begin(&hub, &caller, half_close, wait)?;
 
-    // Look for a repeat first: a service may have left the registry since the first request. The state machine recognises a key
-    // that another request uses from now on, but perhaps only for a minute.
+    // Look for a repeat first: a service may have left the registry since the first request. The state
+    // machine recognises a key that another request uses from now on, but perhaps only for a minute.
     let deadline = hub.deadline().min(hub.clock.instant() + RETENTION / 2);
     if let Some((name, _)) = &key
         && let Some(first) = FoundSaga::by_key(&hub, &caller.0.subject, name, deadline).await?
@@ -111,7 +112,8 @@ pub(super) async fn start(
     rate_limits.add_headers(respond(&hub, &caller, found, is_repeat, long_poll).await)
 }
 
-/// The body with and without the default sender as its first field. The SDKs name it in a direct call, but not in their outbox.
+/// The body with and without the default sender as its first field. The SDKs name it in a direct call, but
+/// not in their outbox.
 fn equivalent_bodies(body: &[u8], default_sender: Option<&ServiceName>) -> Vec<Vec<u8>> {
     let Some((sender, fields)) = default_sender.zip(body.strip_prefix(b"{")) else {
         return vec![body.to_vec()];

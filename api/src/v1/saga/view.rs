@@ -89,7 +89,8 @@ struct SagaStepView<'a> {
     /// Its state.
     #[schema(value_type = crate::enums::SagaStepStatus)]
     status: &'static str,
-    /// The response that has accepted or rejected its action. Null if there is none, or it is empty, longer than 4 KiB, or hidden.
+    /// The response that has accepted or rejected its action. Null if there is none, or it is empty, longer
+    /// than 4 KiB, or hidden.
     #[schema(value_type = Value)]
     reply: Option<&'a RawValue>,
     /// The messages that the saga has sent for it, oldest first.
@@ -108,7 +109,8 @@ struct SagaMessageView<'a> {
     phase: SagaPhase,
     /// Its type.
     message_type: &'a str,
-    /// Its content. Contents and replies are hidden, unless the caller started the saga or has `messages:admin`.
+    /// Its content. Contents and replies are hidden, unless the caller started the saga or has
+    /// `messages:admin`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Value>)]
     content: Option<&'a RawValue>,
@@ -188,8 +190,8 @@ pub(super) struct SagaPage<'a> {
     /// Where the next page starts; null at the end.
     #[schema(required = true)]
     pub(super) next_cursor: Option<String>,
-    /// Present if the search ran out of time before the page was full: it has covered the sagas that started since this time. It
-    /// goes on at `next_cursor`.
+    /// Present if the search ran out of time before the page was full: it has covered the sagas that started
+    /// since this time. It goes on at `next_cursor`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub(super) searched_to: Option<Timestamp>,

@@ -37,7 +37,8 @@ const MESSAGE_FIELDS: [&str; 12] = [
     "message": {"target_service": "demo", "message_type": "report.build", "content": {}}
 }))]
 pub(super) struct ScheduleInput<'a> {
-    /// Minute, hour, day of month, month and day of week; or `@hourly`, `@daily`, `@weekly`, `@monthly` or `@yearly`.
+    /// Minute, hour, day of month, month and day of week; or `@hourly`, `@daily`, `@weekly`, `@monthly` or
+    /// `@yearly`.
     #[schema(value_type = Option<String>, max_length = 512)]
     cron: Option<Arc<str>>,
     /// The IANA time zone of `cron`; default `UTC`.
@@ -52,10 +53,12 @@ pub(super) struct ScheduleInput<'a> {
     /// `skip` leaves a run out while an earlier one is open; default `allow`.
     #[schema(value_type = Option<crate::enums::OverlapPolicy>)]
     overlap: Option<Overlap>,
-    /// Of the runs that are more than 60 seconds late, `last` sends the newest, and `none` none; default `last`.
+    /// Of the runs that are more than 60 seconds late, `last` sends the newest, and `none` none; default
+    /// `last`.
     #[schema(value_type = Option<crate::enums::CatchUpPolicy>)]
     catch_up: Option<CatchUp>,
-    /// Whether it fires by itself. If left out, a new schedule is enabled, and an existing one stays as it is.
+    /// Whether it fires by itself. If left out, a new schedule is enabled, and an existing one stays as it
+    /// is.
     pub(super) enabled: Option<bool>,
     /// Names the manifest that manages it. If left out, an existing schedule keeps its label.
     #[schema(value_type = Option<String>, min_length = 1, max_length = 100)]
@@ -76,7 +79,8 @@ impl<'a> ScheduleInput<'a> {
         })
     }
 
-    /// Checks the timing, and the message as a send does. Without `default_sender`, the sender defaults to the caller.
+    /// Checks the timing, and the message as a send does. Without `default_sender`, the sender defaults to
+    /// the caller.
     pub(super) async fn admit(
         &self,
         admission: &Admission<'_>,

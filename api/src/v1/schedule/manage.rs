@@ -175,8 +175,8 @@ pub(super) async fn disable(
 
 /// Run a schedule now
 ///
-/// Also while its last message is open, or it is disabled. If an operator has disabled it, this needs `messages:admin`.
-/// The next runs stay as they are. It counts under the rate limits.
+/// Also while its last message is open, or it is disabled. If an operator has disabled it, this needs
+/// `messages:admin`. The next runs stay as they are. It counts under the rate limits.
 #[utoipa::path(
     post,
     path = "/api/v1/schedules/{name}/run",

@@ -37,7 +37,8 @@ pub(super) struct BlockedKeyView {
     /// The message that blocks it.
     #[schema(value_type = String, format = "uuid")]
     head: MessageId,
-    /// `dead_letter`, `lease`, `retry`, or `late_ack`: the head is delivered, but a consumer may still work on it.
+    /// `dead_letter`, `lease`, `retry`, or `late_ack`: the head is delivered, but a consumer may still work
+    /// on it.
     cause: &'static str,
     /// The number of the head's last attempt, unless it is a dead letter.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -79,7 +80,8 @@ impl BlockedKeyView {
 
 /// List blocked ordering keys
 ///
-/// A key is blocked if its head is a strict dead letter, or if a lease or retries have kept the next message waiting for a minute.
+/// A key is blocked if its head is a strict dead letter, or if a lease or retries have kept the next message
+/// waiting for a minute.
 #[utoipa::path(
     get,
     path = "/api/v1/services/{name}/blocked-keys",

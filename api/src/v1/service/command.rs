@@ -1,8 +1,8 @@
-//! Proposes changes and removals of a registered service: with the caller's authority, at an expected revision, and with a record
-//! in the audit log.
+//! Proposes changes and removals of a registered service: with the caller's authority, at an expected
+//! revision, and with a record in the audit log.
 //!
-//! A caller without `cluster:admin` is the service itself, or a manager who pauses or resumes it. The audit log records what a service does for itself only if that
-//! concerns an operator's decision.
+//! A caller without `cluster:admin` is the service itself, or a manager who pauses or resumes it. The audit
+//! log records what a service does for itself only if that concerns an operator's decision.
 
 use std::future::Future;
 
@@ -64,8 +64,8 @@ impl ServiceRequest<'_> {
         };
         let command = async {
             let service = service.clone();
-            // The state machine checks the revision. So it makes only one of two changes for the same revision, and
-            // answers a repeat like the first request.
+            // The state machine checks the revision. So it makes only one of two changes for the same
+            // revision, and answers a repeat like the first request.
             let revisions = self.revisions().map(<[u64]>::to_vec);
             Ok(match revisions {
                 _ if own.is_some() && !self.is_operator() => {

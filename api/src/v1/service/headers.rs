@@ -1,5 +1,5 @@
-//! Headers that a service registered for the hub's calls to it. Their values may be credentials: only the service itself and
-//! operators see them, others see the names.
+//! Headers that a service registered for the hub's calls to it. Their values may be credentials: only the
+//! service itself and operators see them, others see the names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,8 +36,8 @@ pub(super) fn hide(settings: &mut ServiceSettings) {
     }
 }
 
-/// Restores the registered values of hidden headers, so that a caller can send back what it has read. Returns the
-/// headers that have none.
+/// Restores the registered values of hidden headers, so that a caller can send back what it has read. Returns
+/// the headers that have none.
 pub(super) fn restore(settings: &mut ServiceSettings, service: Option<&Service>) -> Vec<FieldError> {
     let delivered = service.map(|service| &service.delivery.headers);
     let checked = service.and_then(|service| service.health_check.headers.as_ref());

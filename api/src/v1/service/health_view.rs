@@ -19,7 +19,8 @@ use super::last_checks::LastChecks;
 use crate::current_stats::CurrentStats;
 use crate::v1::circuit_breaker::EffectiveState;
 
-/// Derives the status from the instances. If they are not checked, only the circuit breaker knows whether they work.
+/// Derives the status from the instances. If they are not checked, only the circuit breaker knows whether
+/// they work.
 pub(in crate::v1) fn service_status(service: &Service, state: &control::State) -> ServiceStatus {
     if !service.is_pushed() {
         return ServiceStatus::Passing;
@@ -94,7 +95,8 @@ pub struct ServiceHealth {
     pub service: String,
     /// Its health.
     pub status: ServiceStatus,
-    /// Whether it has a health check. If not, `passing` says only that its circuit breaker has not opened. Absent before 0.6.
+    /// Whether it has a health check. If not, `passing` says only that its circuit breaker has not opened.
+    /// Absent before 0.6.
     #[schema(required = false)]
     pub checked: bool,
     /// The state of its circuit breaker. Only a service that the hub pushes to has one.
@@ -158,7 +160,8 @@ pub struct InstanceRest {
     /// Until when.
     #[schema(value_type = String, format = DateTime)]
     pub until: Timestamp,
-    /// `retry_after`: the instance asked for a pause. `hub_fault`: a node could not call it because of a fault of its own.
+    /// `retry_after`: the instance asked for a pause. `hub_fault`: a node could not call it because of a
+    /// fault of its own.
     #[schema(value_type = crate::enums::RestReason)]
     pub reason: &'static str,
 }
@@ -177,7 +180,8 @@ pub struct InstanceCheck {
     pub at: Timestamp,
     /// How long it took, in milliseconds.
     pub took_ms: u32,
-    /// The result of this check alone, before thresholds; absent if the check failed because of the hub itself.
+    /// The result of this check alone, before thresholds; absent if the check failed because of the hub
+    /// itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<HealthView>,
     /// The status code, or why there was none.

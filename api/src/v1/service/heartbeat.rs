@@ -1,5 +1,5 @@
-//! Heartbeats: an instance reports that it is healthy by `PUT /services/{name}/instances/{id}/heartbeat`, or by registering
-//! again.
+//! Heartbeats: an instance reports that it is healthy by `PUT /services/{name}/instances/{id}/heartbeat`, or
+//! by registering again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,15 +18,15 @@ use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::ChangeRequest;
 
-/// How long the response to a registration waits for the leader, which remembers heartbeats. A new leader takes every instance as
-/// just heard from.
+/// How long the response to a registration waits for the leader, which remembers heartbeats. A new leader
+/// takes every instance as just heard from.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Send a heartbeat
 ///
-/// Send one every `interval_s`, to any node, if the service's health check is of kind `ttl`. After `unhealthy` intervals
-/// without a heartbeat, the instance becomes critical. One heartbeat makes it healthy again. On HUB-1307, register the
-/// instance again.
+/// Send one every `interval_s`, to any node, if the service's health check is of kind `ttl`. After
+/// `unhealthy` intervals without a heartbeat, the instance becomes critical. One heartbeat makes it healthy
+/// again. On HUB-1307, register the instance again.
 #[utoipa::path(
     put,
     path = "/api/v1/services/{name}/instances/{id}/heartbeat",
@@ -61,8 +61,8 @@ pub(super) async fn heartbeat(
     }
 }
 
-/// Counts a registration as a heartbeat of these instances. An instance that has restarted was silent for a while, and could
-/// otherwise be taken for dead before it sends its first heartbeat.
+/// Counts a registration as a heartbeat of these instances. An instance that has restarted was silent for a
+/// while, and could otherwise be taken for dead before it sends its first heartbeat.
 pub(super) async fn count_as_heartbeat(hub: &Hub, service: &ServiceName, instances: Vec<InstanceId>) {
     let deadline = hub.clock.instant() + HEARTBEAT_TIMEOUT;
     let beats = instances

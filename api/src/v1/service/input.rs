@@ -25,7 +25,8 @@ pub(super) struct ReadRegistration {
     pub(super) is_short: bool,
 }
 
-/// Reads a registration; with `is_merge`, its settings are a patch. The order of reading is the order of the errors.
+/// Reads a registration; with `is_merge`, its settings are a patch. The order of reading is the order of the
+/// errors.
 pub(super) fn read(
     reader: &mut Reader<'_, '_, '_>,
     owner: SettingOwner,

@@ -1,4 +1,5 @@
-//! The last health checks of a service. Each instance is checked by one node, which keeps the results: the others ask it.
+//! The last health checks of a service. Each instance is checked by one node, which keeps the results: the
+//! others ask it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -55,8 +55,8 @@ pub(super) async fn pause(
 
 /// Resume deliveries
 ///
-/// Instances that asked to be left alone get deliveries at once, too. Ending an operator's pause needs the scope
-/// `cluster:admin`.
+/// Instances that asked to be left alone get deliveries at once, too. Ending an operator's pause needs the
+/// scope `cluster:admin`.
 #[utoipa::path(
     put,
     path = "/api/v1/services/{name}/resume",
@@ -123,8 +123,9 @@ fn service_response(hub: &Hub, change: &ChangeRequest, changed: ChangeResult) ->
 
 /// Retry now
 ///
-/// Makes all messages of the service due that wait for a retry, even if it has asked for the delay. The early attempt uses up no
-/// retry. An open circuit breaker allows a probe soon. A pause, scheduled messages and dead letters stay as they are.
+/// Makes all messages of the service due that wait for a retry, even if it has asked for the delay. The early
+/// attempt uses up no retry. An open circuit breaker allows a probe soon. A pause, scheduled messages and
+/// dead letters stay as they are.
 #[utoipa::path(
     post,
     path = "/api/v1/services/{name}/retry",
@@ -150,7 +151,8 @@ pub(super) async fn retry(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// A failure does not fail the request: its change is made, and the cooldowns of single instances end by themselves.
+/// A failure does not fail the request: its change is made, and the cooldowns of single instances end by
+/// themselves.
 async fn try_end_cooldowns(hub: &Hub, change: &ChangeRequest, service: &ServiceName) {
     if let Err(problem) = end_cooldowns(hub, change, service).await {
         tracing::warn!(%service, reason = problem.reason(), "its paused instances get no deliveries yet");
@@ -159,8 +161,8 @@ async fn try_end_cooldowns(hub: &Hub, change: &ChangeRequest, service: &ServiceN
 
 /// Put an instance into maintenance, or take it out
 ///
-/// An instance under maintenance gets no deliveries, whatever the checks say. Ending a maintenance that an operator began needs
-/// the scope `cluster:admin`.
+/// An instance under maintenance gets no deliveries, whatever the checks say. Ending a maintenance that an
+/// operator began needs the scope `cluster:admin`.
 #[utoipa::path(
     put,
     path = "/api/v1/services/{name}/instances/{id}/maintenance",

@@ -39,11 +39,11 @@ const MAX_BODY: usize = 1 << 20;
 
 /// Register or update a service
 ///
-/// Registering again is idempotent, and changes what differs; instances that are not named stay. A registration
-/// without any settings leaves those of the service as they are; one with settings replaces those of earlier
-/// registrations. But `delivery.ordering` stays unless it is named, and so does the mode `pull` unless instances
-/// are given. What an operator or a manifest has set stands, and `warnings` says so. `If-Match` with a revision
-/// guards an update. `secret` is shown only in the answer that made it.
+/// Registering again is idempotent, and changes what differs; instances that are not named stay. A
+/// registration without any settings leaves those of the service as they are; one with settings replaces
+/// those of earlier registrations. But `delivery.ordering` stays unless it is named, and so does the mode
+/// `pull` unless instances are given. What an operator or a manifest has set stands, and `warnings` says so.
+/// `If-Match` with a revision guards an update. `secret` is shown only in the answer that made it.
 #[utoipa::path(
     post,
     path = "/api/v1/services/register",
@@ -124,9 +124,10 @@ pub(super) async fn register(
 
 /// Change some settings of a service
 ///
-/// The body is a merge patch (RFC 7396). With the scope `cluster:admin`, the named settings become an operator's:
-/// they override those of manifests and registrations. `null` gives a setting back, and the value of a manifest or
-/// a registration applies again, or else the default. Without that scope, a service changes what it has registered.
+/// The body is a merge patch (RFC 7396). With the scope `cluster:admin`, the named settings become an
+/// operator's: they override those of manifests and registrations. `null` gives a setting back, and the value
+/// of a manifest or a registration applies again, or else the default. Without that scope, a service changes
+/// what it has registered.
 #[utoipa::path(
     patch,
     path = "/api/v1/services/{name}",
@@ -224,15 +225,17 @@ fn registered_view(
     }
 }
 
-/// Whether the audit log records a registration. Services register whenever they start, so it records only calls with a reason,
-/// which come from people, and the return of a service that an operator's decision waits for.
+/// Whether the audit log records a registration. Services register whenever they start, so it records only
+/// calls with a reason, which come from people, and the return of a service that an operator's decision waits
+/// for.
 fn is_audited(hub: &Hub, change: &ChangeRequest, name: &ServiceName) -> bool {
     let state = hub.view.current();
     let returns = !state.services.contains_key(name) && state.has_operator_decision(name);
     returns || (change.reason.is_some() && !change.caller.0.is_service(name))
 }
 
-/// Whether this is the response to an earlier call with the same key, and the service or one of its instances was removed since.
+/// Whether this is the response to an earlier call with the same key, and the service or one of its instances
+/// was removed since.
 fn is_stale_replay(changed: &Result<ChangeResult, Problem>, instances: &[InstanceId]) -> bool {
     match changed.as_ref().map(|changed| &changed.reply) {
         Ok(Reply::Service { service, .. }) => instances.iter().any(|id| !service.instances.contains_key(id)),
@@ -241,7 +244,8 @@ fn is_stale_replay(changed: &Result<ChangeResult, Problem>, instances: &[Instanc
     }
 }
 
-/// Names the limit that a full registry has reached. The refusal itself does not: nodes of earlier versions read it, too.
+/// Names the limit that a full registry has reached. The refusal itself does not: nodes of earlier versions
+/// read it, too.
 fn add_limit_detail(hub: &Hub, name: &ServiceName, problem: Problem) -> Problem {
     if problem.code() != code::REGISTRY_FULL {
         return problem;

@@ -21,9 +21,9 @@ use crate::v1::name_use;
 
 /// Remove a service
 ///
-/// Its messages wait until it registers again, or become dead letters. With `drain=true`, the hub first waits for its backlog
-/// to empty, for at most a minute. A service that open transactions or sagas need is not removed, unless `force=true`. They
-/// then wait until it registers again or they are resolved by hand.
+/// Its messages wait until it registers again, or become dead letters. With `drain=true`, the hub first waits
+/// for its backlog to empty, for at most a minute. A service that open transactions or sagas need is not
+/// removed, unless `force=true`. They then wait until it registers again or they are resolved by hand.
 ///
 /// If a service removes itself, an operator's pause and maintenance, and what an operator or a manifest has
 /// set, apply again when it registers. A removal
@@ -64,8 +64,8 @@ pub(super) async fn deregister(
     Ok(change_response(&hub, changed.index, StatusCode::NO_CONTENT))
 }
 
-/// Waits until the service has no open messages. If the service does not exist, there is no wait: an earlier attempt of the same
-/// request may have removed it.
+/// Waits until the service has no open messages. If the service does not exist, there is no wait: an earlier
+/// attempt of the same request may have removed it.
 async fn wait_until_drained(hub: &Hub, service: &ServiceName, deadline: Instant) -> Result<(), Problem> {
     if !hub.read_control(true, deadline).await?.services.contains_key(service) {
         return Ok(());
@@ -81,8 +81,8 @@ async fn wait_until_drained(hub: &Hub, service: &ServiceName, deadline: Instant)
 
 /// Remove an instance
 ///
-/// If a service removes an instance that an operator put into maintenance, the instance is under maintenance again when it
-/// registers.
+/// If a service removes an instance that an operator put into maintenance, the instance is under maintenance
+/// again when it registers.
 #[utoipa::path(
     delete,
     path = "/api/v1/services/{name}/instances/{id}",

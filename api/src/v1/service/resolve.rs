@@ -13,8 +13,8 @@ use crate::problem::Problem;
 use crate::v1::circuit_breaker;
 use crate::v1::control::ChangeRequest;
 
-/// Gives `update` its defaults, its conditions, and the values that its author could not see. `errors` are those that
-/// were found in the body, and `is_short` says whether that has `url` in place of `instances`.
+/// Gives `update` its defaults, its conditions, and the values that its author could not see. `errors` are
+/// those that were found in the body, and `is_short` says whether that has `url` in place of `instances`.
 pub(super) fn resolve(
     hub: &Hub,
     change: &ChangeRequest,
@@ -66,7 +66,8 @@ fn expected_revision(headers: &HeaderMap, old: Option<&Service>) -> Result<Optio
             Err(Problem::new(code::REVISION, "`If-Match: *` asks for a service that is registered already"))
         }
         (Some(expected), false) => {
-            // No service is at revision 0, but the cluster would take it for the condition that the service is new.
+            // No service is at revision 0, but the cluster would take it for the condition that the service
+            // is new.
             let revision = expected.pick(old.map(|old| old.revision));
             Ok(revision.map(|revision| if revision == Registration::NEW { u64::MAX } else { revision }))
         }

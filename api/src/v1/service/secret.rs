@@ -24,7 +24,8 @@ const MAX_BODY_BYTES: usize = 1 << 10;
 
 /// Change the signing secret
 ///
-/// Deliveries are signed with the new secret at once. For another 24 hours, they are also signed with the previous ones.
+/// Deliveries are signed with the new secret at once. For another 24 hours, they are also signed with the
+/// previous ones.
 #[utoipa::path(
     post,
     path = "/api/v1/services/{name}/secret/rotate",
@@ -71,7 +72,8 @@ pub(super) async fn rotate_secret(
         tracing::error!("the reply to a secret rotation has no secret");
         return Err(Problem::internal());
     };
-    // The state machine takes any rotation with the same key for a repeat, because each node makes another secret.
+    // The state machine takes any rotation with the same key for a repeat, because each node makes another
+    // secret.
     if own_secret.is_some_and(|own| own != secret) {
         return Err(Refusal::RequestReused.into());
     }

@@ -1,5 +1,5 @@
-//! Reads the settings in a registration or a patch. Reports every mistake, and refuses fields that are planned but
-//! not supported yet.
+//! Reads the settings in a registration or a patch. Reports every mistake, and refuses fields that are
+//! planned but not supported yet.
 
 use std::collections::BTreeSet;
 

@@ -37,10 +37,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Send a test message
 ///
-/// Sends a message of type `hub.test`, without retries, and shows its attempt. It is delivered like any other message. A
-/// failed test leaves no dead letter, and no answer to it holds back other messages. If the circuit breaker is open, all
-/// instances asked for a pause, or an answer 410 has paused the service, the message is still sent, but not stored. Nothing is
-/// sent while an operator has paused the service.
+/// Sends a message of type `hub.test`, without retries, and shows its attempt. It is delivered like any other
+/// message. A failed test leaves no dead letter, and no answer to it holds back other messages. If the
+/// circuit breaker is open, all instances asked for a pause, or an answer 410 has paused the service, the
+/// message is still sent, but not stored. Nothing is sent while an operator has paused the service.
 #[utoipa::path(
     post,
     path = "/api/v1/services/{name}/test",

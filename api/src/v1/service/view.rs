@@ -178,7 +178,8 @@ pub struct BacklogView {
     pub bytes: u64,
     /// Open messages that are being delivered.
     pub in_flight: u64,
-    /// Open messages that workers have, or could take now. While the service is paused, only those that they have.
+    /// Open messages that workers have, or could take now. While the service is paused, only those that they
+    /// have.
     #[schema(required = false)]
     pub due: u64,
     /// Open messages that their senders have scheduled for later.

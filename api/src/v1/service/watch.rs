@@ -112,11 +112,12 @@ impl WatchSource for ServiceWatchSource {
 
 /// Watch the services
 ///
-/// Answers at once without `index`, or if a matching service has changed since. Otherwise it answers on the next change, or
-/// with the same list when `wait` is over. Send the answer's `index` with the next call, to any node. With `Accept:
-/// text/event-stream`, each change is an event `services` with the same content. Its `id` is the index; to resume, send it as
-/// `Last-Event-ID`. With `changes=true`, later events are called `changes` and have only what has changed. When a stream resumes
-/// and something has changed, it begins with the whole list again.
+/// Answers at once without `index`, or if a matching service has changed since. Otherwise it answers on the
+/// next change, or with the same list when `wait` is over. Send the answer's `index` with the next call, to
+/// any node. With `Accept: text/event-stream`, each change is an event `services` with the same content. Its
+/// `id` is the index; to resume, send it as `Last-Event-ID`. With `changes=true`, later events are called
+/// `changes` and have only what has changed. When a stream resumes and something has changed, it begins with
+/// the whole list again.
 #[utoipa::path(
     get,
     path = "/api/v1/services/watch",

@@ -10,8 +10,8 @@ use hub_types::access::{AccessMode, Denial, DenialCount};
 use super::snapshot::Snapshot;
 use super::view::FlowStats;
 
-/// All flows, or those around `service`. First come those that fail, then those into a topic with a failing subscriber, then
-/// those with denials, then the busiest. A subscription is a flow even without traffic.
+/// All flows, or those around `service`. First come those that fail, then those into a topic with a failing
+/// subscriber, then those with denials, then the busiest. A subscription is a flow even without traffic.
 pub(super) fn ranked(snapshot: &Snapshot, service: Option<&ServiceName>) -> Vec<FlowStats> {
     let counted = &snapshot.report.flows;
     let subscriptions = snapshot.state.subscriptions.iter().flat_map(|(topic, subscribers)| {

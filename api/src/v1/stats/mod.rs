@@ -28,7 +28,8 @@ use crate::problem::Problem;
 /// Most flows in a response.
 const MAX_FLOWS: usize = 100;
 
-/// What services can be sorted by. The largest value comes first, and equal ones stay in the order of their names.
+/// What services can be sorted by. The largest value comes first, and equal ones stay in the order of their
+/// names.
 type SortKey = fn(&ServiceStats) -> f64;
 
 const SORT_KEYS: [(&str, SortKey); 8] = [
@@ -62,8 +63,8 @@ fn range(params: &mut Params) -> Range {
 
 /// Show the traffic
 ///
-/// Messages and attempts over time, and between each sender and target. Each node counts its own work in memory, and forgets it
-/// when it restarts. `coverage` says what is missing.
+/// Messages and attempts over time, and between each sender and target. Each node counts its own work in
+/// memory, and forgets it when it restarts. `coverage` says what is missing.
 #[utoipa::path(
     get,
     path = "/api/v1/stats",
@@ -118,7 +119,8 @@ async fn stats(
 
 /// List the traffic of each service
 ///
-/// All registered services and topics, with the messages to them. The order can change between two pages, unless it is by name.
+/// All registered services and topics, with the messages to them. The order can change between two pages,
+/// unless it is by name.
 #[utoipa::path(
     get,
     path = "/api/v1/stats/services",

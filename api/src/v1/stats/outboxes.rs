@@ -126,7 +126,8 @@ fn explain_bridge(service: &ServiceName, status: OutboxStatus) -> String {
 
 /// Report the state of a relay
 ///
-/// `message-hub relay` calls this every few seconds. The node keeps the report in memory, for the overview and the statistics.
+/// `message-hub relay` calls this every few seconds. The node keeps the report in memory, for the overview
+/// and the statistics.
 #[utoipa::path(
     post,
     path = "/api/v1/relay-reports",

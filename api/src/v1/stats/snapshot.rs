@@ -123,7 +123,8 @@ impl Snapshot {
         series
     }
 
-    /// How badly messages to `target` with these counts fail now, if they do. An open breaker allows no attempts that could.
+    /// How badly messages to `target` with these counts fail now, if they do. An open breaker allows no
+    /// attempts that could.
     pub(super) fn severity(&self, target: &ServiceName, counts: &FlowCounts) -> Option<Severity> {
         let is_down = match self.state.services.get(target) {
             Some(service) => {

@@ -47,7 +47,8 @@ pub(super) struct StatsCoverage {
     pub end: Timestamp,
     /// All nodes.
     pub nodes: Vec<NodeCoverage>,
-    /// True if there were more flows or backlogs than a node keeps. The figures of a single service may then be too low.
+    /// True if there were more flows or backlogs than a node keeps. The figures of a single service may then
+    /// be too low.
     pub truncated: bool,
 }
 
@@ -81,7 +82,8 @@ pub(super) struct TrafficStats {
     /// The share of the attempts that failed, 0 to 1; null without attempts.
     #[schema(required = true)]
     pub error_ratio: Option<f64>,
-    /// The 95th percentile of the attempts' durations, estimated from a histogram, and at most the longest; null without attempts.
+    /// The 95th percentile of the attempts' durations, estimated from a histogram, and at most the longest;
+    /// null without attempts.
     #[schema(required = true)]
     pub p95_ms: Option<f64>,
 }
@@ -112,7 +114,8 @@ pub(super) struct StatsPoint {
     /// Open messages: the largest sample, or the present number in the last step; null without a sample.
     #[schema(required = true)]
     pub backlog: Option<u64>,
-    /// With `service`: its deliveries in flight. The sum of each node's highest sample; a node takes one each second.
+    /// With `service`: its deliveries in flight. The sum of each node's highest sample; a node takes one each
+    /// second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_flight: Option<u32>,
     /// The same for its adaptive limit.
@@ -129,10 +132,11 @@ pub(super) struct FlowStats {
     /// A service or a topic.
     #[schema(value_type = String)]
     pub target: ServiceName,
-    /// True if 5 % of the attempts of this minute and the last failed, or if the target is critical, has an open breaker, or has
-    /// a backlog but no registration.
+    /// True if 5 % of the attempts of this minute and the last failed, or if the target is critical, has an
+    /// open breaker, or has a backlog but no registration.
     pub failing: bool,
-    /// Set if it is `failing`: `warning` if the only reason is that some attempts failed, fewer than half; otherwise `critical`.
+    /// Set if it is `failing`: `warning` if the only reason is that some attempts failed, fewer than half;
+    /// otherwise `critical`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
     /// Set if an access rule has not allowed some of it: `enforce` if it has refused any.
@@ -171,8 +175,8 @@ pub(super) struct ServiceStats {
     /// As for a flow, but with the messages of all senders.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
-    /// Set if it pulls and has due messages, but no consumer holds one or has polled in the last 30 seconds: since when nobody
-    /// has polled.
+    /// Set if it pulls and has due messages, but no consumer holds one or has polled in the last 30 seconds:
+    /// since when nobody has polled.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub unpolled_since: Option<Timestamp>,

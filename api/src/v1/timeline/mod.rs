@@ -1,4 +1,5 @@
-//! The timeline of a correlation id: its messages and their copies, and the sagas and transactions that they belong to.
+//! The timeline of a correlation id: its messages and their copies, and the sagas and transactions that they
+//! belong to.
 
 mod sagas;
 mod transactions;
@@ -29,11 +30,13 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
 
 /// Show the timeline of a correlation id
 ///
-/// Its newest 500 messages and copies, with their sagas and transactions, oldest first. It has what the caller may read one by one:
-/// sagas and transactions need `transactions` or `cluster:admin`. Like a list, it may lag slightly behind writes.
+/// Its newest 500 messages and copies, with their sagas and transactions, oldest first. It has what the
+/// caller may read one by one: sagas and transactions need `transactions` or `cluster:admin`. Like a list, it
+/// may lag slightly behind writes.
 ///
-/// A transaction belongs to it by one of these messages, or by its own `metadata.correlation_id`. One that ended more than a minute
-/// ago is found if it is among the last 1,000, or began at most a minute before one of the messages.
+/// A transaction belongs to it by one of these messages, or by its own `metadata.correlation_id`. One that
+/// ended more than a minute ago is found if it is among the last 1,000, or began at most a minute before one
+/// of the messages.
 #[utoipa::path(
     get,
     path = "/api/v1/timeline",

@@ -1,7 +1,8 @@
 //! Finds the transactions of a correlation id.
 //!
-//! A released message does not name its transaction, and the archive has no index but the id. Ids sort by the time of the begin,
-//! so the search reads the newest transactions, and those that began shortly before each message.
+//! A released message does not name its transaction, and the archive has no index but the id. Ids sort by the
+//! time of the begin, so the search reads the newest transactions, and those that began shortly before each
+//! message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -88,7 +89,8 @@ struct Search<'a> {
 
 impl Search<'_> {
     fn consider(&mut self, transaction: &Arc<Transaction>) {
-        // A participant sees neither the messages nor the metadata, so it must not find a transaction by them.
+        // A participant sees neither the messages nor the metadata, so it must not find a transaction by
+        // them.
         if !owns(self.caller, transaction) && !self.caller.0.has_scope(Scope::ClusterAdmin) {
             return;
         }
@@ -111,7 +113,8 @@ impl Search<'_> {
         Ok(began)
     }
 
-    /// Reads the newest transactions below `end`. Returns the id below which it has read none, unless it has read all.
+    /// Reads the newest transactions below `end`. Returns the id below which it has read none, unless it has
+    /// read all.
     async fn read_newest(&mut self, end: Uuid) -> Result<Option<Uuid>, Problem> {
         let mut walk = ArchiveWalk::new(Uuid::nil()..end);
         let mut count = 0;
@@ -123,7 +126,8 @@ impl Search<'_> {
         Ok(walk.position())
     }
 
-    /// Reads the transactions below `end` that began around each of `times`. Returns `false` if the time is over first.
+    /// Reads the transactions below `end` that began around each of `times`. Returns `false` if the time is
+    /// over first.
     async fn read_around(&mut self, times: BTreeSet<Timestamp>, end: Uuid) -> Result<bool, Problem> {
         let mut from = Uuid::nil();
         let mut reached = Timestamp::EPOCH;
@@ -149,7 +153,8 @@ impl Search<'_> {
     }
 }
 
-/// Where the transactions within `ids` start that began at `time` or later. A binary search over the indexes of the log.
+/// Where the transactions within `ids` start that began at `time` or later. A binary search over the indexes
+/// of the log.
 async fn first_begun_since(hub: &Hub, time: Timestamp, ids: Range<Uuid>) -> Result<Uuid, Problem> {
     let mut low = TransactionId(ids.start).index();
     let mut high = TransactionId(ids.end).index();

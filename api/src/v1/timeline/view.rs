@@ -80,7 +80,8 @@ pub(super) fn entries<'a>(
     let mut entries = Vec::new();
     let mut joined = HashMap::new();
 
-    // The first message of a saga or a transaction can be a moment older than the entry of the log that starts it.
+    // The first message of a saga or a transaction can be a moment older than the entry of the log that
+    // starts it.
     for transaction in transactions {
         let at = transaction.messages.iter().map(|id| id.time()).fold(transaction.created_at, Ord::min);
         let item = TransactionItem::from(&**transaction);

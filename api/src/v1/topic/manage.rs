@@ -30,8 +30,8 @@ const MANAGERS: [Scope; 2] = [Scope::TopicsManage, Scope::ClusterAdmin];
 
 /// Create a topic
 ///
-/// A repeat changes nothing. Topics and services share one set of names, so it is refused while messages, sagas or schedules wait
-/// for a service of this name.
+/// A repeat changes nothing. Topics and services share one set of names, so it is refused while messages,
+/// sagas or schedules wait for a service of this name.
 #[utoipa::path(
     put,
     path = "/api/v1/topics/{name}",
@@ -84,8 +84,9 @@ pub(super) async fn create(
 
 /// Delete a topic
 ///
-/// Its subscriptions end. Copies that exist are still delivered. It is refused while its subscribers wait for publications, unless
-/// `force=true`. These then wait until the topic is created again and has a subscriber, or become dead letters.
+/// Its subscriptions end. Copies that exist are still delivered. It is refused while its subscribers wait for
+/// publications, unless `force=true`. These then wait until the topic is created again and has a subscriber,
+/// or become dead letters.
 #[utoipa::path(
     delete,
     path = "/api/v1/topics/{name}",

@@ -1,4 +1,5 @@
-//! Topics and their subscriptions: views of the registry, in which a topic is a service with the mode `topic`.
+//! Topics and their subscriptions: views of the registry, in which a topic is a service with the mode
+//! `topic`.
 
 mod backfill;
 mod manage;

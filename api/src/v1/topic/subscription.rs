@@ -36,13 +36,13 @@ const MAX_ITEMS: usize = 100;
 
 /// Subscribe a service to a topic
 ///
-/// The service gets a copy of each later publication that passes the filters. Subscribing again replaces the filters. The
-/// subscription stays when the service registers again, and ends when it is removed. A strict service needs the scope
-/// `topics:manage`, too.
+/// The service gets a copy of each later publication that passes the filters. Subscribing again replaces the
+/// filters. The subscription stays when the service registers again, and ends when it is removed. A strict
+/// service needs the scope `topics:manage`, too.
 ///
-/// With `since`, a job also copies the stored publications that the service has not had. For a new subscription, each ordering
-/// key arrives in order, the past before the present. A repeat starts no second job, unless it has an earlier `since` or other
-/// filters.
+/// With `since`, a job also copies the stored publications that the service has not had. For a new
+/// subscription, each ordering key arrives in order, the past before the present. A repeat starts no second
+/// job, unless it has an earlier `since` or other filters.
 #[utoipa::path(
     put,
     path = "/api/v1/topics/{name}/subscriptions/{service}",

@@ -35,9 +35,9 @@ use crate::v1::transaction_lookup::{FoundTransaction, SCOPES};
 
 /// Begin a transaction
 ///
-/// With `mode=one_shot`, the transaction is prepared and committed in the same call, which answers like `commit`. With an
-/// `Idempotency-Key`, the request can be repeated safely: the same key and body refer to the same transaction, for at least 7
-/// days after its end.
+/// With `mode=one_shot`, the transaction is prepared and committed in the same call, which answers like
+/// `commit`. With an `Idempotency-Key`, the request can be repeated safely: the same key and body refer to
+/// the same transaction, for at least 7 days after its end.
 #[utoipa::path(
     post,
     path = "/api/v1/transactions",
@@ -139,8 +139,8 @@ fn is_one_shot(params: &mut Params) -> bool {
 
 /// The transaction that `owner` began with this key, if any, as long as its outcome can be queried.
 ///
-/// The control state knows the keys of open transactions and of those that ended within the last minute. It forgets none before
-/// the archive has it, so the archive has to be read after the state that lacks the key.
+/// The control state knows the keys of open transactions and of those that ended within the last minute. It
+/// forgets none before the archive has it, so the archive has to be read after the state that lacks the key.
 async fn find_by_idempotency_key(
     hub: &Hub,
     owner: &Arc<str>,
@@ -153,7 +153,8 @@ async fn find_by_idempotency_key(
     let (archived, state) = if before.transactions.get_by_key(owner, key).is_some() {
         (None, hub.read_control(true, deadline).await?)
     } else {
-        // Both reads may ask other nodes. Together they take no longer than that of the archive, which a first call cannot avoid.
+        // Both reads may ask other nodes. Together they take no longer than that of the archive, which a
+        // first call cannot avoid.
         let (archived, state) = tokio::join!(read(), hub.read_control(true, deadline));
         (Some(archived), state?)
     };
@@ -166,8 +167,9 @@ async fn find_by_idempotency_key(
     if let Some(existing) = state.transactions.get_by_key(owner, key) {
         return Ok(Some(found(Arc::clone(existing), false)));
     }
-    // A transaction that `before` had already forgotten was in the archive when it was read. One that began later is in `state`,
-    // unless a minute has passed between the two: then it may have been archived after the read.
+    // A transaction that `before` had already forgotten was in the archive when it was read. One that began
+    // later is in `state`, unless a minute has passed between the two: then it may have been archived after
+    // the read.
     let archived = match archived.filter(|_| state.clock < before.clock.plus(RETENTION)) {
         Some(archived) => archived,
         None => read().await,
@@ -183,8 +185,8 @@ async fn begin_once(
     deadline: Instant,
 ) -> Result<(FoundTransaction, bool), Problem> {
     let has_key = begin.key.is_some();
-    // The state machine recognises a key that another request uses from now on, but perhaps only for a minute. The command must
-    // not come later than that.
+    // The state machine recognises a key that another request uses from now on, but perhaps only for a
+    // minute. The command must not come later than that.
     let latest = if has_key { deadline.min(hub.clock.instant() + RETENTION / 2) } else { deadline };
     match find_by_idempotency_key(hub, &begin.owner, begin.key.as_ref(), deadline).await? {
         Some(found) if hash.matches(found.transaction.key.as_ref()) => return Ok((found, true)),
@@ -263,8 +265,9 @@ async fn respond(
     Ok(with_location(response, id))
 }
 
-/// Rolls the transaction back, since its messages were not accepted, and returns the problem that they had. If it was committed
-/// before, by another request with the same key or by one whose answer was lost, that is the result.
+/// Rolls the transaction back, since its messages were not accepted, and returns the problem that they had.
+/// If it was committed before, by another request with the same key or by one whose answer was lost, that is
+/// the result.
 async fn roll_back_after_rejection(
     hub: &Hub,
     begun: &Transaction,

@@ -23,8 +23,8 @@ use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, submit};
 use crate::v1::transaction_lookup::{FoundTransaction, SCOPES, find, not_renewable, owns, require_owner};
 
-/// Proposes a command for a transaction that the caller may control. A transaction that is only in the archive is returned as
-/// it ended.
+/// Proposes a command for a transaction that the caller may control. A transaction that is only in the
+/// archive is returned as it ended.
 pub(super) async fn propose_as_owner(
     hub: &Hub,
     change: &ChangeRequest,
@@ -65,7 +65,8 @@ async fn roll_back_if_message_lost(
     Ok(())
 }
 
-/// Whether a commit that is repeated soon after a failover finds a message missing, before the leader has recorded the loss.
+/// Whether a commit that is repeated soon after a failover finds a message missing, before the leader has
+/// recorded the loss.
 async fn has_unrecorded_loss(hub: &Hub, found: &FoundTransaction) -> bool {
     // A first commit has just looked, and an old message may be past its retention.
     let retained_since = hub.clock.now().minus(hub.options.get().retention);
@@ -114,7 +115,8 @@ pub(super) async fn propose(
     }
 }
 
-/// The transaction once it reaches this state, or as it is after the time limit. Nothing moves while transactions are paused.
+/// The transaction once it reaches this state, or as it is after the time limit. Nothing moves while
+/// transactions are paused.
 pub(super) async fn wait(
     hub: &Hub,
     current: &Arc<Transaction>,
@@ -156,7 +158,8 @@ fn rolled_back(transaction: &Transaction) -> Problem {
 pub(super) async fn await_commit(hub: &Hub, mut found: FoundTransaction) -> Result<Response, Problem> {
     let has_lost_message = has_unrecorded_loss(hub, &found).await;
 
-    // After a recovery, the cluster keeps no request to commit while it looks for a lost decision. The caller has to repeat it.
+    // After a recovery, the cluster keeps no request to commit while it looks for a lost decision. The caller
+    // has to repeat it.
     if matches!(found.transaction.status(), Status::Active | Status::Prepared) {
         return Err(undecided(hub, &found.transaction));
     }
@@ -204,8 +207,8 @@ async fn parse_request(
 
 /// Prepare a transaction
 ///
-/// Asks the participants to vote; after that, no one else can join. If all vote yes, they stay prepared for 30 s: commit
-/// within that time. It is safe to repeat the call.
+/// Asks the participants to vote; after that, no one else can join. If all vote yes, they stay prepared for
+/// 30 s: commit within that time. It is safe to repeat the call.
 #[utoipa::path(
     post,
     path = "/api/v1/transactions/{id}/prepare",
@@ -240,9 +243,9 @@ pub(super) async fn prepare(
 
 /// Commit a transaction
 ///
-/// One that is active is prepared first. 200: all participants were told; `phase2` says whether all of them followed. 202: it
-/// is committed for good, and some participants are still to be told; the hub does that however long it takes. Repeating it
-/// is safe, also after a 504.
+/// One that is active is prepared first. 200: all participants were told; `phase2` says whether all of them
+/// followed. 202: it is committed for good, and some participants are still to be told; the hub does that
+/// however long it takes. Repeating it is safe, also after a 504.
 #[utoipa::path(
     post,
     path = "/api/v1/transactions/{id}/commit",
@@ -273,8 +276,8 @@ pub(super) async fn commit(
 
 /// Roll a transaction back
 ///
-/// 200: all participants were told; `phase2` says whether all of them followed. 202: it is rolled back for good, and some
-/// participants are still to be told. Repeating it is safe.
+/// 200: all participants were told; `phase2` says whether all of them followed. 202: it is rolled back for
+/// good, and some participants are still to be told. Repeating it is safe.
 #[utoipa::path(
     post,
     path = "/api/v1/transactions/{id}/rollback",

@@ -1,4 +1,5 @@
-//! The bodies of requests about transactions, as `parse` reads them. Messages stay JSON text until they are admitted.
+//! The bodies of requests about transactions, as `parse` reads them. Messages stay JSON text until they are
+//! admitted.
 
 use std::sync::Arc;
 
@@ -22,8 +23,8 @@ pub(super) struct TransactionInput<'a> {
     /// The participants; at most 100.
     #[schema(value_type = Vec<ParticipantOrNameInput>, required = false, max_items = 100)]
     pub(super) participants: IndexedParticipants,
-    /// Messages that travel only if it commits, as for `POST /messages`; at most 1,000. The whole request has at
-    /// most 4 MiB.
+    /// Messages that travel only if it commits, as for `POST /messages`; at most 1,000. The whole request has
+    /// at most 4 MiB.
     #[schema(value_type = Vec<MessageInput>, required = false, max_items = 1000)]
     pub(super) messages: Vec<&'a str>,
     /// How long the transaction may stay active before it is rolled back; default `TRANSACTION_TIMEOUT` (60).

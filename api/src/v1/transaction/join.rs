@@ -83,8 +83,8 @@ fn visible_transaction_response(
 
 /// Add participants to a transaction
 ///
-/// Possible while the transaction is active. The caller that began it may add any registered service; a service may add
-/// itself. It is safe to repeat the call.
+/// Possible while the transaction is active. The caller that began it may add any registered service; a
+/// service may add itself. It is safe to repeat the call.
 #[utoipa::path(
     post,
     path = "/api/v1/transactions/{id}/participants",
@@ -144,9 +144,9 @@ fn may_enlist<'a>(
 
 /// Add messages to a transaction
 ///
-/// Possible while the transaction is active. Adds all messages or none. They are `held` on stable storage, and delivered only
-/// if the transaction commits. With an `Idempotency-Key`, the request can be repeated safely. For a single message, `POST
-/// /messages` with a `transaction_id` does the same.
+/// Possible while the transaction is active. Adds all messages or none. They are `held` on stable storage,
+/// and delivered only if the transaction commits. With an `Idempotency-Key`, the request can be repeated
+/// safely. For a single message, `POST /messages` with a `transaction_id` does the same.
 #[utoipa::path(
     post,
     path = "/api/v1/transactions/{id}/messages",

@@ -96,7 +96,8 @@ impl ListQuery {
     }
 }
 
-/// Whether a branch did not follow the decision, or a participant has yet to say whether it committed before a recovery.
+/// Whether a branch did not follow the decision, or a participant has yet to say whether it committed before
+/// a recovery.
 fn needs_operator(transaction: &Transaction, state: &control::State, term: u64) -> bool {
     let is_searched = !state.transactions_paused() && state.may_be_decided(transaction, term);
     transaction.needs_operator() || is_searched
@@ -104,8 +105,9 @@ fn needs_operator(transaction: &Transaction, state: &control::State, term: u64) 
 
 /// List transactions
 ///
-/// Those that have not ended, did within about a minute, or need a person; oldest first. Others are still shown by their id.
-/// Without `cluster:admin`: those that the caller began, and its own part of those that it takes part in.
+/// Those that have not ended, did within about a minute, or need a person; oldest first. Others are still
+/// shown by their id. Without `cluster:admin`: those that the caller began, and its own part of those that it
+/// takes part in.
 #[utoipa::path(
     get,
     path = "/api/v1/transactions",

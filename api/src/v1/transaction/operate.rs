@@ -29,8 +29,8 @@ use crate::v1::transaction_lookup::find;
 
 /// Resolve a branch by hand
 ///
-/// For one that was told the decision and did not follow it. The decision stays as it is: the hub only stops calling the
-/// participant, and shows it no more as one that needs a person. Repeating it is safe.
+/// For one that was told the decision and did not follow it. The decision stays as it is: the hub only stops
+/// calling the participant, and shows it no more as one that needs a person. Repeating it is safe.
 #[utoipa::path(
     post,
     path = "/api/v1/transactions/{id}/participants/{branch}/resolve",
@@ -99,8 +99,8 @@ fn is_resolved(
 
 /// Pause all transactions
 ///
-/// Until they are resumed, participants are not called, and no undecided transaction times out. Decisions do not change.
-/// Sagas do not move either, but their timeouts run on.
+/// Until they are resumed, participants are not called, and no undecided transaction times out. Decisions do
+/// not change. Sagas do not move either, but their timeouts run on.
 #[utoipa::path(
     post,
     path = "/api/v1/transactions/pause",
@@ -167,8 +167,8 @@ async fn set_paused(
     Ok(response)
 }
 
-/// Refuses to resume transactions before the restored cluster itself is resumed: `cluster resume` would then call their
-/// participants at once, before anyone has asked them how the transactions ended.
+/// Refuses to resume transactions before the restored cluster itself is resumed: `cluster resume` would then
+/// call their participants at once, before anyone has asked them how the transactions ended.
 async fn reject_during_restore_hold(hub: &Hub, deadline: Instant) -> Result<(), Problem> {
     if hub.read_control(true, deadline).await?.restore_hold.is_none() {
         return Ok(());

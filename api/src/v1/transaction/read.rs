@@ -25,8 +25,8 @@ const MAX_WAIT: u32 = 60;
 
 /// Show a transaction
 ///
-/// Includes its participants, its messages and its history. A transaction is shown for at least 7 days after its end. A
-/// service that takes part sees its own part of it only.
+/// Includes its participants, its messages and its history. A transaction is shown for at least 7 days after
+/// its end. A service that takes part sees its own part of it only.
 #[utoipa::path(
     get,
     path = "/api/v1/transactions/{id}",
@@ -73,9 +73,10 @@ pub(super) async fn get(
 
 /// Ask for the outcome of a transaction
 ///
-/// For a participant that voted yes and has heard nothing since. A decision is final, and any node that knows it reports it,
-/// even without a quorum. That there is no decision yet is reported only with a quorum. 404: this cluster never issued the
-/// id, so park the branch and raise an alarm. 410: the record of the transaction was deleted.
+/// For a participant that voted yes and has heard nothing since. A decision is final, and any node that knows
+/// it reports it, even without a quorum. That there is no decision yet is reported only with a quorum. 404:
+/// this cluster never issued the id, so park the branch and raise an alarm. 410: the record of the
+/// transaction was deleted.
 #[utoipa::path(
     get,
     path = "/api/v1/transactions/{id}/outcome",

@@ -236,8 +236,9 @@ pub struct BranchView {
     /// `prepared`, `read_only` or `no`; null until the cluster has recorded the vote.
     #[schema(value_type = Option<crate::enums::Vote>, required = true)]
     pub vote: Option<&'static str>,
-    /// Whether it has followed the decision: `open`, `done`, `stuck` (its answers make no sense; the hub keeps calling it,
-    /// slowly), `heuristic` (it decided on its own, against the decision) or `resolved` (by hand).
+    /// Whether it has followed the decision: `open`, `done`, `stuck` (its answers make no sense; the hub
+    /// keeps calling it, slowly), `heuristic` (it decided on its own, against the decision) or `resolved` (by
+    /// hand).
     #[schema(value_type = crate::enums::BranchState)]
     pub state: &'static str,
     /// Why it voted no, is stuck, or ended against the decision.

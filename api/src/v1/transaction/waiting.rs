@@ -8,8 +8,8 @@ use hub_types::command;
 
 use crate::v1::message::{WaitingFor, breaker_blocker};
 
-/// Why a branch of the transaction `id` has not followed the decision yet. `retry_at` is the time until which the breaker of its
-/// service is open.
+/// Why a branch of the transaction `id` has not followed the decision yet. `retry_at` is the time until which
+/// the breaker of its service is open.
 pub(super) fn waiting_for(
     id: TransactionId,
     branch: &Branch,

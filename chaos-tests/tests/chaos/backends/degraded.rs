@@ -25,7 +25,8 @@ pub(super) struct SingleHub {
 }
 
 impl SingleHub {
-    /// Starts a hub with this environment, and waits until it has delivered a message to the service `target`.
+    /// Starts a hub with this environment, and waits until it has delivered a message to the service
+    /// `target`.
     pub(super) async fn start(dir: &TestDir, environment: &Environment) -> anyhow::Result<(Node, Self)> {
         let mut node = Hubs::new(dir)?.hub(environment)?;
         node.start(&[]).await?;
@@ -125,7 +126,8 @@ mod extended {
                 let target = format!("target-{number}");
                 hub.register(&target).await?;
                 hub.delivers(&target).await?;
-                // The hub tries again about every second. If it logged each time, there would be several lines by now.
+                // The hub tries again about every second. If it logged each time, there would be several
+                // lines by now.
                 tokio::time::sleep(Duration::from_secs(4)).await;
                 let log = node.log()?;
                 let problems: Vec<_> =
@@ -149,7 +151,8 @@ mod extended {
             let environment = [("DATABASE_URL", server.url())];
             let (mut node, hub) = SingleHub::start(dir, &environment).await?;
 
-            // This setting is for the hub's database alone, and only new connections see it. So close the existing ones.
+            // This setting is for the hub's database alone, and only new connections see it. So close the
+            // existing ones.
             server.sql("ALTER DATABASE message_hub SET default_transaction_read_only = on").await?;
             let others = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'message-hub'";
             server.sql(others).await?;

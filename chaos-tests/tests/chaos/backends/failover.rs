@@ -41,7 +41,8 @@ mod extended {
             );
             harness.wait_for_accepted(200).await?;
 
-            // The leader writes a further marker only if it has found the one before, or has reported its loss.
+            // The leader writes a further marker only if it has found the one before, or has reported its
+            // loss.
             let now = postgres.sql("SELECT now()").await?;
             let is_marked = format!("SELECT max(complete_until) > '{now}' FROM markers");
             wait::until("the leader has checked the database", RECOVERY_TIMEOUT, async || {

@@ -1,4 +1,5 @@
-//! Three hubs, their servers, a receiver, a load and its ledger, with the checks after each fault and at the end.
+//! Three hubs, their servers, a receiver, a load and its ledger, with the checks after each fault and at the
+//! end.
 
 use std::collections::HashMap;
 use std::io::{self, Write};
@@ -165,7 +166,8 @@ impl Harness {
         let key = format!("batch-{}", BATCHES.fetch_add(1, Ordering::Relaxed));
         let response = wait::until("the hub is ready for a batch", RECOVERY_TIMEOUT, async || {
             let response = client.call(Method::POST, &url, Some(&key), Some(&body)).await?;
-            // On a busy machine, the database may be slow. After 503 nothing was stored, and after 504 that is unknown.
+            // On a busy machine, the database may be slow. After 503 nothing was stored, and after 504 that
+            // is unknown.
             Ok((!matches!(response.status, 503 | 504)).then_some(response))
         });
         let response = response.await?.success()?;
@@ -191,8 +193,8 @@ impl Harness {
         self.cluster.urls()?.get(hub).cloned().context("no such hub")
     }
 
-    /// Waits until no message is open. This reads the counters, because counting a long backlog again and again would slow down
-    /// its delivery. `verify` checks that the counters are right.
+    /// Waits until no message is open. This reads the counters, because counting a long backlog again and
+    /// again would slow down its delivery. `verify` checks that the counters are right.
     pub(crate) async fn wait_until_drained(&self, limit: Duration) -> anyhow::Result<()> {
         wait::until("no message is open", limit, async || {
             let open = self.servers.postgres.sql("SELECT coalesce(sum(depth), 0) FROM backlog").await?;

@@ -12,8 +12,8 @@ const MESSAGES_DURING_FAULT: usize = 100;
 /// Within this time, the server finishes the last statements of a frozen hub.
 const STATEMENT_GRACE: Duration = Duration::from_secs(1);
 
-/// Kills a hub in the middle of deliveries, and starts it again. Meanwhile the other hubs accept messages, and repeat the
-/// deliveries that the dead hub had under way.
+/// Kills a hub in the middle of deliveries, and starts it again. Meanwhile the other hubs accept messages,
+/// and repeat the deliveries that the dead hub had under way.
 pub(crate) async fn killed(harness: &mut Harness, round: usize) -> anyhow::Result<()> {
     harness.wait_for_accepted(sizes::current().between).await?;
     let victim = round % harness.cluster.nodes.len();
@@ -34,8 +34,8 @@ pub(crate) async fn killed(harness: &mut Harness, round: usize) -> anyhow::Resul
     }
 }
 
-/// Waits until one of these is delivered again. Returns `false` if the hub had finished all of them: a busy server may store that
-/// only after it was asked for the claims.
+/// Waits until one of these is delivered again. Returns `false` if the hub had finished all of them: a busy
+/// server may store that only after it was asked for the claims.
 async fn are_delivered_again(harness: &Harness, in_flight: &[(String, usize)]) -> anyhow::Result<bool> {
     let ids: Vec<_> = in_flight.iter().map(|(id, _)| format!("'{id}'")).collect();
     let open = format!("SELECT count(*) FROM deliveries WHERE id IN ({})", ids.join(", "));
@@ -59,7 +59,8 @@ async fn freeze_while_delivering(harness: &Harness, hub: usize) -> anyhow::Resul
     };
 
     wait::until("the hub is at work", RECOVERY_TIMEOUT, async || {
-        // A freeze can make the hub's connections time out. If it were frozen again at once, it might never reconnect.
+        // A freeze can make the hub's connections time out. If it were frozen again at once, it might never
+        // reconnect.
         if find_in_flight().await?.is_empty() {
             return Ok(None);
         }
@@ -76,7 +77,8 @@ async fn freeze_while_delivering(harness: &Harness, hub: usize) -> anyhow::Resul
     .await
 }
 
-/// Kills two of three hubs. The third has no quorum but continues to work, even after it is killed and started again.
+/// Kills two of three hubs. The third has no quorum but continues to work, even after it is killed and
+/// started again.
 pub(crate) async fn majority_killed(harness: &mut Harness, round: usize) -> anyhow::Result<()> {
     harness.wait_for_accepted(sizes::current().between).await?;
     let hubs = harness.cluster.nodes.len();

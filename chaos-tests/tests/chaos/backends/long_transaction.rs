@@ -1,4 +1,5 @@
-//! Another client of the database holds a transaction open: rows that are deleted meanwhile cannot be vacuumed.
+//! Another client of the database holds a transaction open: rows that are deleted meanwhile cannot be
+//! vacuumed.
 
 use anyhow::Context;
 use hub_chaos_tests::servers::ServerSet;
@@ -51,8 +52,8 @@ mod extended {
     }
 }
 
-/// Accepts and delivers messages while the snapshot is held. Returns the holder's process id, and how many dead rows were kept
-/// for it.
+/// Accepts and delivers messages while the snapshot is held. Returns the holder's process id, and how many
+/// dead rows were kept for it.
 async fn deliver_during_snapshot(harness: &Harness) -> anyhow::Result<(String, usize)> {
     let pid = wait::until("the transaction is held", RECOVERY_TIMEOUT, async || {
         let pid = harness.servers.postgres.sql(HOLDER).await?;

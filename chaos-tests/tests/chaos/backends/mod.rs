@@ -1,4 +1,5 @@
-//! Three hubs on servers of their own: hubs and servers are killed, stopped, frozen and emptied in turn, under load.
+//! Three hubs on servers of their own: hubs and servers are killed, stopped, frozen and emptied in turn,
+//! under load.
 
 mod backlog;
 mod broker_startup_errors;

@@ -44,8 +44,8 @@ async fn assert_restarted(harness: &mut Harness, how: &str, before: &str) -> any
     Ok(())
 }
 
-/// Freezes it: connections stay open, but nothing answers. Messages that are sent meanwhile are refused, or their outcome is
-/// unknown.
+/// Freezes it: connections stay open, but nothing answers. Messages that are sent meanwhile are refused, or
+/// their outcome is unknown.
 pub(crate) async fn paused(harness: &mut Harness) -> anyhow::Result<()> {
     harness.wait_for_accepted(sizes::current().between).await?;
     let logged_before = count_logged_problems(harness)?;
@@ -73,7 +73,8 @@ pub(crate) async fn paused(harness: &mut Harness) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that every hub reports that it is not ready, and answers a message with 503 or 504, never with success.
+/// Checks that every hub reports that it is not ready, and answers a message with 503 or 504, never with
+/// success.
 async fn nothing_is_accepted(harness: &Harness) -> anyhow::Result<()> {
     let hubs = 0..harness.cluster.nodes.len();
     let responses = try_join_all(hubs.map(|hub| harness.post(hub, RESPONSE_TIMEOUT))).await?;
@@ -106,7 +107,8 @@ async fn none_is_ready(harness: &Harness) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How many warnings and errors all hubs have logged. Audit records do not count: the log must have each that the store refuses.
+/// How many warnings and errors all hubs have logged. Audit records do not count: the log must have each that
+/// the store refuses.
 fn count_logged_problems(harness: &Harness) -> anyhow::Result<usize> {
     let count =
         |log: &str| logged_problems(log).iter().filter(|line| !line.contains("hub_api::audit")).count();

@@ -12,7 +12,8 @@ use super::harness::{FAST_RESPONSE, Harness, RECOVERY_TIMEOUT, SLOW_RESPONSE};
 
 /// Messages that are accepted while it is down.
 const MESSAGES_DURING_FAULT: usize = 100;
-/// How often more messages are sent while they must pile up, in case the hubs have already taken the earlier ones.
+/// How often more messages are sent while they must pile up, in case the hubs have already taken the earlier
+/// ones.
 const REFILL_INTERVAL: Duration = Duration::from_secs(8);
 
 /// A virtual host that exists only on the old disk.
@@ -64,7 +65,8 @@ pub(crate) async fn connections_closed(harness: &mut Harness) -> anyhow::Result<
     Ok(())
 }
 
-/// Lets messages pile up for the first target until `count` finds some in its queue. Returns their ids, and the count.
+/// Lets messages pile up for the first target until `count` finds some in its queue. Returns their ids, and
+/// the count.
 async fn build_backlog(
     harness: &Harness,
     count: impl AsyncFn(&str) -> anyhow::Result<usize>,

@@ -1,4 +1,5 @@
-//! Servers that a hub cannot work with: it refuses to start, and logs the code once. It waits for a server that is down.
+//! Servers that a hub cannot work with: it refuses to start, and logs the code once. It waits for a server
+//! that is down.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -50,8 +51,8 @@ impl<'a> Hubs<'a> {
     }
 }
 
-/// Checks that the hub ends with an error, gives the reason in a few lines, and reveals no password. `doctor` must report the
-/// same in one finding.
+/// Checks that the hub ends with an error, gives the reason in a few lines, and reveals no password. `doctor`
+/// must report the same in one finding.
 pub(super) async fn refuses(
     node: &mut Node,
     environment: &Environment,
@@ -114,8 +115,8 @@ fn a_database_that_will_not_do_is_refused_with_a_code() -> anyhow::Result<()> {
         hubs.refuses(&url(&server, word, "hunter2", word), "HUB-2017", "password").await?;
         hubs.refuses(&url(&server, word, word, "elsewhere"), "HUB-2017", "elsewhere").await?;
 
-        // No server of such an old version is available. Instead, this database's own function, which is found before the
-        // built-in one, reports an old version.
+        // No server of such an old version is available. Instead, this database's own function, which is
+        // found before the built-in one, reports an old version.
         sql(&server, word, "CREATE DATABASE aged").await?;
         sql(
             &server,

@@ -1,4 +1,5 @@
-//! A database that answers but cannot write: a hub refuses messages at once, says why, and recovers by itself.
+//! A database that answers but cannot write: a hub refuses messages at once, says why, and recovers by
+//! itself.
 
 use std::time::Duration;
 

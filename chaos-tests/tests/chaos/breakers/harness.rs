@@ -150,7 +150,8 @@ impl Harness {
         self.get(node, &format!("messages/{id}")).await
     }
 
-    /// Waits until `holds` is true for the breaker of the failing target on each of these nodes. Returns their views.
+    /// Waits until `holds` is true for the breaker of the failing target on each of these nodes. Returns
+    /// their views.
     pub(super) async fn wait_for_breaker(
         &self,
         nodes: impl Iterator<Item = usize> + Clone,
@@ -199,7 +200,8 @@ impl Harness {
         }
     }
 
-    /// Sends one message through this node, and returns its id. Tries again if the node refuses it because its database is busy.
+    /// Sends one message through this node, and returns its id. Tries again if the node refuses it because
+    /// its database is busy.
     pub(super) async fn post(&self, node: usize, target: &str) -> anyhow::Result<String> {
         let body = json!({ "target_service": target, "message_type": "chaos.breaker", "content": node });
         let response = wait::until("a message is accepted", TRANSITION_TIMEOUT, async || {
@@ -258,8 +260,8 @@ impl Harness {
         .await
     }
 
-    /// Checks that everything promised has arrived, that nothing cancelled has, and that no node has ended or panicked. Prints
-    /// the balance.
+    /// Checks that everything promised has arrived, that nothing cancelled has, and that no node has ended or
+    /// panicked. Prints the balance.
     pub(super) async fn verify(&mut self) -> anyhow::Result<LedgerReport> {
         self.stop_load().await;
         self.ledger.check_no_unexpected()?;

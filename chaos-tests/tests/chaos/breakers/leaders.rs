@@ -1,5 +1,5 @@
-//! Leaders die while a breaker changes its state: it never gets stuck, there is one probe at a time, and everything is delivered
-//! in the end.
+//! Leaders die while a breaker changes its state: it never gets stuck, there is one probe at a time, and
+//! everything is delivered in the end.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use hub_chaos_tests::{scenario, wait};
 use super::harness::{FAILING, Harness, Store, TRANSITION_TIMEOUT, print_line};
 use super::view::Breaker;
 
-/// How often the test tries to stop the leader between a vote and the decision, which are a quarter of a second apart.
+/// How often the test tries to stop the leader between a vote and the decision, which are a quarter of a
+/// second apart.
 const MAX_ATTEMPTS: usize = 30;
 
 #[test]
@@ -149,7 +150,8 @@ async fn stopped_while_held(harness: &Harness, victim: Victim) -> anyhow::Result
     .await
 }
 
-/// Kills a node while the target holds a probe. The probe's lease must not block the breaker, whether its holder lives or not.
+/// Kills a node while the target holds a probe. The probe's lease must not block the breaker, whether its
+/// holder lives or not.
 async fn killed_while_half_open(harness: &mut Harness, victim: Victim) -> anyhow::Result<()> {
     let (place, view) = stopped_while_held(harness, victim).await?;
     harness.cluster.kill(place).await?;

@@ -41,7 +41,8 @@ async fn log_counters(harness: &Harness) -> anyhow::Result<(u64, u64)> {
     Ok((entries_without_markers(harness).await?, commands))
 }
 
-/// Waits until nothing has been written to the log for a moment. Returns the same numbers as [`log_counters`].
+/// Waits until nothing has been written to the log for a moment. Returns the same numbers as
+/// [`log_counters`].
 async fn wait_until_idle(harness: &Harness) -> anyhow::Result<(u64, u64)> {
     let mut last = log_counters(harness).await?;
     wait::until("the log comes to rest", TRANSITION_TIMEOUT, async || {
@@ -179,8 +180,8 @@ fn service(number: usize) -> String {
     format!("idle-{number}")
 }
 
-/// Registers services with ten instances each, and breaker settings of their own. The hub checks half of the services; the others
-/// send heartbeats.
+/// Registers services with ten instances each, and breaker settings of their own. The hub checks half of the
+/// services; the others send heartbeats.
 async fn populate(harness: &Harness, services: usize) -> anyhow::Result<()> {
     let url = harness.healthy.url();
     let made = (0..services).map(|number| {

@@ -1,5 +1,5 @@
-//! Circuit breakers on three real nodes: targets fail, nodes cannot reach them or lose each other, and little of this reaches the
-//! log.
+//! Circuit breakers on three real nodes: targets fail, nodes cannot reach them or lose each other, and little
+//! of this reaches the log.
 
 mod bad_input;
 mod bad_messages;

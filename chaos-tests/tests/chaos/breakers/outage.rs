@@ -1,4 +1,5 @@
-//! A target fails in several ways, and recovers: the hub leaves it alone, its messages wait, and no other target is affected.
+//! A target fails in several ways, and recovers: the hub leaves it alone, its messages wait, and no other
+//! target is affected.
 
 use anyhow::Context;
 use hub_chaos_tests::receiver::Behavior;
@@ -114,8 +115,8 @@ async fn assert_parked(harness: &Harness, parked: &[String]) -> anyhow::Result<(
     Ok(())
 }
 
-/// Checks that since `epoch` only probes have reached the target, one at a time, and that waiting messages have spent attempts on
-/// nothing else.
+/// Checks that since `epoch` only probes have reached the target, one at a time, and that waiting messages
+/// have spent attempts on nothing else.
 async fn assert_only_probes(harness: &Harness, parked: &[String], epoch: u64) -> anyhow::Result<String> {
     let mut attempts = 0;
     for id in parked {

@@ -1,6 +1,6 @@
-//! One node cannot reach a target, but the others can, so the target is not at fault: the cluster's breaker stays closed, the
-//! node stops sending, and the others carry the load. They object in time only if they have just delivered to it, so these tests
-//! have the machine to themselves.
+//! One node cannot reach a target, but the others can, so the target is not at fault: the cluster's breaker
+//! stays closed, the node stops sending, and the others carry the load. They object in time only if they have
+//! just delivered to it, so these tests have the machine to themselves.
 
 use std::time::Duration;
 
@@ -94,9 +94,11 @@ async fn failed_attempt_times(harness: &Harness, node: u64) -> anyhow::Result<Ve
     harness.sql(&rows).await?.lines().map(|row| Ok(row.trim().parse()?)).collect()
 }
 
-/// Checks that the node tries again after its verdict, but no more than one message per reset timeout of a second.
+/// Checks that the node tries again after its verdict, but no more than one message per reset timeout of a
+/// second.
 fn assert_backs_off(tries: &[i64], verdict: i64) -> anyhow::Result<()> {
-    // The most attempts that fail before the node calls the target unhealthy, and those that are then still under way.
+    // The most attempts that fail before the node calls the target unhealthy, and those that are then still
+    // under way.
     const BURST: usize = 64 + 5;
     let crowded = |tries: &[i64]| {
         tries.windows(2).filter(|pair| matches!(pair, [one, next] if next - one < 1_000)).count()

@@ -1,5 +1,5 @@
-//! Measures how long it takes from the first failed call until every node knows that the breaker is open. It prints the times and
-//! asserts none. With `HUB_LONG=1`, it measures twenty trips.
+//! Measures how long it takes from the first failed call until every node knows that the breaker is open. It
+//! prints the times and asserts none. With `HUB_LONG=1`, it measures twenty trips.
 
 use std::time::{Duration, Instant};
 
@@ -72,7 +72,8 @@ fn summarize(times: &mut [Duration]) -> String {
     format!("p50 {:.0?}, max {:.0?}", at(50), at(100))
 }
 
-/// Makes the target fail. Returns for each node how long after the first failed call it reported an open breaker.
+/// Makes the target fail. Returns for each node how long after the first failed call it reported an open
+/// breaker.
 async fn trip(harness: &Harness) -> anyhow::Result<Vec<Duration>> {
     // First the target receives messages at full speed.
     let before = harness.post_many(harness.nodes(), FAILING, MESSAGES_PER_NODE).await?;
@@ -89,8 +90,8 @@ async fn trip(harness: &Harness) -> anyhow::Result<Vec<Duration>> {
     Ok(opened.into_iter().map(|at| at.saturating_duration_since(first)).collect())
 }
 
-/// The current index, and whether the failing target's breaker is open. With an `index`, waits up to ten seconds for a change since
-/// then.
+/// The current index, and whether the failing target's breaker is open. With an `index`, waits up to ten
+/// seconds for a change since then.
 async fn watch(harness: &Harness, node: usize, index: Option<u64>) -> anyhow::Result<(u64, bool)> {
     let since = index.map(|index| format!("&index={index}&wait=10")).unwrap_or_default();
     let path = format!("circuit-breakers/watch?state=open&consistency=stale{since}");
@@ -121,6 +122,7 @@ async fn recover(harness: &Harness) -> anyhow::Result<()> {
         Ok(balance.missing.is_empty().then_some(()))
     })
     .await?;
-    // A node reports a changed verdict at most once a second. This pause keeps the last trip from delaying the next.
+    // A node reports a changed verdict at most once a second. This pause keeps the last trip from delaying
+    // the next.
     harness.wait_hub_seconds(1).await
 }

@@ -1,5 +1,5 @@
-//! Two of three nodes are dead: the third keeps what the cluster has agreed, decides the rest for itself, and rarely calls
-//! targets that fail.
+//! Two of three nodes are dead: the third keeps what the cluster has agreed, decides the rest for itself, and
+//! rarely calls targets that fail.
 
 use std::time::Duration;
 
@@ -71,8 +71,8 @@ mod extended {
 
             resumes_without_closing(&harness, &parked, &agreed).await?;
             others_come_back(&mut harness).await?;
-            // Until the restarted nodes hear from a leader, they use the state from before they died, and may have emptied the queue.
-            // An open breaker without messages stays open, so send some.
+            // Until the restarted nodes hear from a leader, they use the state from before they died, and may
+            // have emptied the queue. An open breaker without messages stays open, so send some.
             harness.post_many(harness.nodes(), FAILING, 2).await?;
             let views =
                 harness.wait_for_breaker(harness.nodes(), "closed everywhere", Breaker::is_closed).await?;
@@ -84,7 +84,8 @@ mod extended {
     }
 }
 
-/// Makes both targets healthy again. The node notices when an attempt succeeds, but without the others it closes no breaker.
+/// Makes both targets healthy again. The node notices when an attempt succeeds, but without the others it
+/// closes no breaker.
 async fn resumes_without_closing(
     harness: &Harness,
     parked: &[String],

@@ -67,7 +67,8 @@ impl ControlState {
         Ok(())
     }
 
-    /// Checks that each node's own replica has all services, and that the breaker has not changed since it opened.
+    /// Checks that each node's own replica has all services, and that the breaker has not changed since it
+    /// opened.
     pub(super) async fn check_replicas(&self, cluster: &ContainerCluster) -> anyhow::Result<()> {
         wait::until("each replica is complete", READY_TIMEOUT, async || {
             for node in 0..cluster.nodes.len() {

@@ -1,5 +1,5 @@
-//! Three nodes run in containers of the project's image, with PostgreSQL, RabbitMQ and Redis. Their leader fails under load, and
-//! messages, transactions, the registry and an open breaker all survive.
+//! Three nodes run in containers of the project's image, with PostgreSQL, RabbitMQ and Redis. Their leader
+//! fails under load, and messages, transactions, the registry and an open breaker all survive.
 
 mod control_state;
 mod faults;

@@ -1,4 +1,5 @@
-//! What the table "When something fails" in `docs/guarantees.md` says about parts that are half dead, and about routine events.
+//! What the table "When something fails" in `docs/guarantees.md` says about parts that are half dead, and
+//! about routine events.
 
 mod broker;
 mod credentials;

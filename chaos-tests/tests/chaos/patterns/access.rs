@@ -1,4 +1,5 @@
-//! Access rules and revocations hold on a node that takes messages without a quorum, and on one that has just joined.
+//! Access rules and revocations hold on a node that takes messages without a quorum, and on one that has just
+//! joined.
 
 use anyhow::Context;
 use hub_chaos_tests::client::Client;

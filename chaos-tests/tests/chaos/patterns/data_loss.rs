@@ -181,7 +181,8 @@ async fn verify_sagas(api: &Api, lost: &LostWork) -> anyhow::Result<()> {
     reaches(api, &lost.open_saga, "completed").await
 }
 
-/// No test can time a failover between a claim and the next marker, so this leaves the rows as such a failover would.
+/// No test can time a failover between a claim and the next marker, so this leaves the rows as such a
+/// failover would.
 async fn an_attempt_lost_after_the_last_marker_is_compensated(
     api: &Api,
     postgres: &Server,

@@ -1,4 +1,5 @@
-//! After an erasure and `raft.log_age`, a customer's text is in no response, no new backup, no file and no row.
+//! After an erasure and `raft.log_age`, a customer's text is in no response, no new backup, no file and no
+//! row.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -44,7 +45,8 @@ async fn consume(api: &Api, service: &str, count: usize) -> anyhow::Result<()> {
     .await
 }
 
-/// Ends a message, a publication with two copies, and a saga with two steps. Returns the paths of the message and the saga.
+/// Ends a message, a publication with two copies, and a saga with two steps. Returns the paths of the message
+/// and the saga.
 async fn order(api: &Api, customer: &str, text: &str) -> anyhow::Result<[String; 2]> {
     let mut direct = message(customer, text);
     direct["keep_reply"] = true.into();

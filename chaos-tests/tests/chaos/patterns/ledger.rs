@@ -67,7 +67,8 @@ impl Ledger {
         self.published.keys().map(|key| self.lag(key)).sum()
     }
 
-    /// Checks that each subscriber got each publication, under one id, and never before it had processed the previous one.
+    /// Checks that each subscriber got each publication, under one id, and never before it had processed the
+    /// previous one.
     pub(super) fn verify(&self) -> anyhow::Result<()> {
         anyhow::ensure!(self.out_of_order.is_empty(), "out of order: {:?}", self.out_of_order);
         for (key, published) in &self.published {

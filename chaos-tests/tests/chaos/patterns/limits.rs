@@ -1,4 +1,5 @@
-//! A long key, many waiting callers and a wide fan-out leave other services' messages flowing, in bounded memory.
+//! A long key, many waiting callers and a wide fan-out leave other services' messages flowing, in bounded
+//! memory.
 
 use std::time::Duration;
 

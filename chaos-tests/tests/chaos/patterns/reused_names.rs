@@ -1,4 +1,5 @@
-//! A service and a topic swap their kinds while one node is away. Alone with PostgreSQL, that node still accepts messages for them.
+//! A service and a topic swap their kinds while one node is away. Alone with PostgreSQL, that node still
+//! accepts messages for them.
 
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::support::DELIVERY_TIMEOUT;

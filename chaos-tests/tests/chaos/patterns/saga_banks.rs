@@ -1,4 +1,5 @@
-//! Ten banks as participants of sagas. They refuse a tenth of the actions, and one call in twenty fails after its work.
+//! Ten banks as participants of sagas. They refuse a tenth of the actions, and one call in twenty fails after
+//! its work.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,5 +1,6 @@
-//! Money moves between banks in sagas, and a schedule fires every second, while leaders die. The sum stays the same, no saga stays
-//! open, each announces its end under one id, and each second has exactly one message.
+//! Money moves between banks in sagas, and a schedule fires every second, while leaders die. The sum stays
+//! the same, no saga stays open, each announces its end under one id, and each second has exactly one
+//! message.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

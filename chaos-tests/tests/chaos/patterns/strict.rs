@@ -1,4 +1,5 @@
-//! A strict subscriber under a seeded mix of senders, consumers and operators. Each response is compared with a list for each key.
+//! A strict subscriber under a seeded mix of senders, consumers and operators. Each response is compared with
+//! a list for each key.
 
 use std::collections::{BTreeSet, VecDeque};
 

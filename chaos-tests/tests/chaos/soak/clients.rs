@@ -1,5 +1,5 @@
-//! The senders: each kind of work, as a careful client would do it. They record what they ask and are told, and judge nothing but
-//! whether the manual knows a response.
+//! The senders: each kind of work, as a careful client would do it. They record what they ask and are told,
+//! and judge nothing but whether the manual knows a response.
 
 use std::time::Duration;
 
@@ -113,7 +113,8 @@ impl<'a> Job<'a> {
         body
     }
 
-    /// One tenant has most of the work, so the others go ahead of it. The messages of an ordering key have different ones.
+    /// One tenant has most of the work, so the others go ahead of it. The messages of an ordering key have
+    /// different ones.
     fn tenant(&self) -> Option<String> {
         match self.number % 5 {
             0 => None,
@@ -210,7 +211,8 @@ impl<'a> Job<'a> {
         Ok(())
     }
 
-    /// A third of the messages are dropped. A quarter of the senders fall silent, so that the hub has to ask them.
+    /// A third of the messages are dropped. A quarter of the senders fall silent, so that the hub has to ask
+    /// them.
     async fn hold(&self) -> anyhow::Result<()> {
         let commits = self.number % 3 != 1;
         let is_silent = self.number.is_multiple_of(4);

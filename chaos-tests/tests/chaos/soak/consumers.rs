@@ -45,7 +45,8 @@ async fn poll(world: &World, service: &str) -> Vec<Delivery> {
     Vec::new()
 }
 
-/// `None` if the node cannot serve it now. The request is never repeated, so that the start of each lease is known closely.
+/// `None` if the node cannot serve it now. The request is never repeated, so that the start of each lease is
+/// known closely.
 async fn receive(world: &World, service: &str) -> anyhow::Result<Option<Vec<Delivery>>> {
     let body = json!({ "max": 20, "lease_seconds": LEASE_SECONDS, "wait_seconds": 1 });
     let asked_at = world.history.now();

@@ -1,6 +1,7 @@
 //! After the faults: lets the hub finish its work, and records the state in which it and the banks end up.
 //!
-//! What does not come about in time is no error here. The history then shows that, and the checker says which promise is broken.
+//! What does not come about in time is no error here. The history then shows that, and the checker says which
+//! promise is broken.
 
 use anyhow::Context;
 use hub_chaos_tests::client::Client;

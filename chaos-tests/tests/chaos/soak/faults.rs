@@ -1,4 +1,5 @@
-//! Carries out the plan. A fault is recorded only with evidence that it has taken effect; without any, the run fails.
+//! Carries out the plan. A fault is recorded only with evidence that it has taken effect; without any, the
+//! run fails.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What operators do during the faults: they pause a service, replay dead letters, save backups, and keep a schedule.
+//! What operators do during the faults: they pause a service, replay dead letters, save backups, and keep a
+//! schedule.
 
 use std::process::Output;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Which faults happen when: a pure function of seed, duration and store.
 //!
-//! A run is a series of episodes. In each, a fault of the nodes meets one of the network, and at times a clock step or the restart of
-//! a server. Other episodes have a single long fault, during which work must go on.
+//! A run is a series of episodes. In each, a fault of the nodes meets one of the network, and at times a
+//! clock step or the restart of a server. Other episodes have a single long fault, during which work must go
+//! on.
 //! Each round of episodes has every kind of fault, so even the shortest run has.
 
 use std::collections::BTreeSet;
@@ -126,8 +127,8 @@ impl Plan {
         Self { seed, duration, store, episodes }
     }
 
-    /// Whether an episode is left out at this time, so that a slow machine ends each half of the run on time. The first round
-    /// never is.
+    /// Whether an episode is left out at this time, so that a slow machine ends each half of the run on time.
+    /// The first round never is.
     pub(super) fn is_too_late(&self, number: usize, elapsed: Duration) -> bool {
         let end = if self.episodes[number].spares_first_node { self.duration } else { self.duration / 2 };
         number >= self.store.episodes_per_round() && elapsed > end
@@ -139,7 +140,8 @@ impl Plan {
     }
 }
 
-/// The faults of each episode of one round. That of the nodes comes last: the others need running nodes to show that they work.
+/// The faults of each episode of one round. That of the nodes comes last: the others need running nodes to
+/// show that they work.
 fn combinations(rng: &mut SmallRng, store: Store, spares_first_node: bool) -> Vec<Vec<FaultKind>> {
     let mut clocks = deck(rng, &[ClockStep; CLOCK_STEPS_PER_ROUND], NODE_FAULTS.len());
     let mut networks = deck(rng, &NETWORK_FAULTS, NETWORK_FAULTS.len());
@@ -188,7 +190,8 @@ impl Episode {
         let mut endings: Vec<_> = (0..faults.len()).collect();
         endings.shuffle(rng);
 
-        // A node that is cut off may write nothing, and so not notice a full disk. And a node that starts needs its servers.
+        // A node that is cut off may write nothing, and so not notice a full disk. And a node that starts
+        // needs its servers.
         if kinds.iter().any(|kind| *kind == FullDisk || SERVER_FAULTS.contains(kind)) {
             endings.sort_by_key(|index| NODE_FAULTS.contains(&kinds[*index]));
         }

@@ -20,7 +20,8 @@ const SETTINGS: [&str; 5] = [
     "messages.retention=60s",
     "messages.key_retention=5m",
     "raft.log_bytes=16MiB",
-    // To drop old entries, a node pads its log to a whole file. Doing that every minute would be most of its work.
+    // To drop old entries, a node pads its log to a whole file. Doing that every minute would be most of its
+    // work.
     "raft.log_age=10m",
     // Nobody reaches this limit, but it makes the nodes count every message, with servers in Redis.
     "limits.caller_per_second=100000",

@@ -146,8 +146,8 @@ impl World {
     }
 }
 
-/// A call that changes the state of a message. Returns whether it did. It does not if an earlier try or something else has moved the
-/// message on (409), or retention has even deleted it since (404).
+/// A call that changes the state of a message. Returns whether it did. It does not if an earlier try or
+/// something else has moved the message on (409), or retention has even deleted it since (404).
 pub(super) async fn change(api: &Api, path: &str, body: Option<&Value>) -> anyhow::Result<bool> {
     let response = api.call(Method::POST, path, body).await?;
     anyhow::ensure!(matches!(response.status, 200 | 404 | 409), "{path}: {response:?}");

@@ -1,5 +1,5 @@
-//! Many transactions are decided while their participant is down. When it is back, and another node leads, it is told about
-//! all of them.
+//! Many transactions are decided while their participant is down. When it is back, and another node leads, it
+//! is told about all of them.
 
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Three hubs, ten banks with their accounts in PostgreSQL, an auditor that receives a message for every committed transfer, and
-//! clients.
+//! Three hubs, ten banks with their accounts in PostgreSQL, an auditor that receives a message for every
+//! committed transfer, and clients.
 
 use std::io::{self, Write as _};
 
@@ -32,8 +32,8 @@ impl Harness {
         Ok(&self.transfers.as_ref().context("clients are at work")?.observed)
     }
 
-    /// Kills leaders in turn while clients begin transfers at a steady rate. Then lets them begin as many as the machine can
-    /// bear.
+    /// Kills leaders in turn while clients begin transfers at a steady rate. Then lets them begin as many as
+    /// the machine can bear.
     pub(super) async fn kill_leaders(&mut self) -> anyhow::Result<()> {
         let sizes = sizes::current();
         let (kills, reign) = sizes.kills_in_turn;
@@ -75,7 +75,8 @@ impl Harness {
             .await
     }
 
-    /// Checks everything that was promised once the last fault is over, and the outcomes again after all nodes have restarted.
+    /// Checks everything that was promised once the last fault is over, and the outcomes again after all
+    /// nodes have restarted.
     pub(super) async fn check(mut self) -> anyhow::Result<()> {
         let observed = self.transfers.take().context("clients are at work")?.finish().await;
         observed.check_no_unexpected()?;

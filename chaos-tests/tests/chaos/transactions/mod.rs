@@ -1,5 +1,5 @@
-//! Money moves between ten banks, each with its own accounts, while leaders die and freeze, banks die, and calls fail. No money
-//! appears or disappears, and every answer that was given stays true.
+//! Money moves between ten banks, each with its own accounts, while leaders die and freeze, banks die, and
+//! calls fail. No money appears or disappears, and every answer that was given stays true.
 
 mod drain;
 mod harness;
@@ -38,8 +38,8 @@ mod extended {
             frozen.thaw()?;
             harness.transferred(transfers).await?;
 
-            // The bank is frozen until the hub gives up waiting for its votes, so it is asked to prepare after it was told to roll
-            // back.
+            // The bank is frozen until the hub gives up waiting for its votes, so it is asked to prepare
+            // after it was told to roll back.
             let bank = harness.services.banks.last().context("a bank")?;
             bank.freeze()?;
             harness.aborted(20).await?;

@@ -22,7 +22,8 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// There are thousands of outcomes, and each fresh read waits for a quorum.
 const CONCURRENT_READS: usize = 32;
 
-/// Banks with their accounts in PostgreSQL, and an auditor that receives a message for every committed transfer.
+/// Banks with their accounts in PostgreSQL, and an auditor that receives a message for every committed
+/// transfer.
 pub(crate) struct BankServices {
     pub(super) banks: Vec<Bank>,
     auditor: Receiver,
@@ -52,8 +53,8 @@ impl BankServices {
         Ok(Self { banks: try_join_all(banks).await?, auditor })
     }
 
-    /// Checks that no money appeared or disappeared, that no branch is open, and that no transfer happened by half or differently
-    /// from what clients were told.
+    /// Checks that no money appeared or disappeared, that no branch is open, and that no transfer happened by
+    /// half or differently from what clients were told.
     pub(crate) async fn check_accounts(
         &self,
         cluster: &Cluster<impl RestEndpoint>,
@@ -84,8 +85,8 @@ impl BankServices {
         Ok(())
     }
 
-    /// Checks that each outcome is still the same, and that the auditor has received the messages of committed transfers and no
-    /// others.
+    /// Checks that each outcome is still the same, and that the auditor has received the messages of
+    /// committed transfers and no others.
     pub(crate) async fn check_messages(
         &self,
         cluster: &Cluster<impl RestEndpoint>,

@@ -161,8 +161,8 @@ impl TransferClient {
         tokio::time::sleep(PACE * u32::try_from(self.number % 20).unwrap_or_default() / 20).await;
         let mut ticks = tokio::time::interval(PACE);
         if self.number >= RATE {
-            // Only the first clients make up for transfers that a fault prevented. If all of them did, the machine would not keep
-            // up.
+            // Only the first clients make up for transfers that a fault prevented. If all of them did, the
+            // machine would not keep up.
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
         for round in 0.. {
@@ -176,7 +176,8 @@ impl TransferClient {
         }
     }
 
-    /// Makes one transfer: repeats the same request at one node after another until one of them knows the outcome.
+    /// Makes one transfer: repeats the same request at one node after another until one of them knows the
+    /// outcome.
     async fn transfer(&self, round: usize) {
         let from = (self.number + round) % self.banks;
         let way = 1 + (self.number * 7 + round) % (self.banks - 1);

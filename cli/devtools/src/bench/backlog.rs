@@ -1,4 +1,5 @@
-//! Builds a backlog for paused services, measures accepting and listing at several depths, then delivers the messages.
+//! Builds a backlog for paused services, measures accepting and listing at several depths, then delivers the
+//! messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

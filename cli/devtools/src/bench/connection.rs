@@ -1,5 +1,5 @@
-//! One keep-alive connection to a node. It uses as little processor time as possible, since the generator shares the
-//! processors with the nodes.
+//! One keep-alive connection to a node. It uses as little processor time as possible, since the generator
+//! shares the processors with the nodes.
 
 use std::time::Duration;
 

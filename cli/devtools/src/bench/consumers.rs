@@ -62,7 +62,8 @@ pub(super) async fn register_for_pull(harness: &Harness) -> Result<(), Error> {
     Ok(())
 }
 
-/// Receives one batch of up to `max` messages, and returns their number. They count as delivered once the ack is answered.
+/// Receives one batch of up to `max` messages, and returns their number. They count as delivered once the ack
+/// is answered.
 pub(super) async fn consume(
     connection: &mut Connection,
     target: &str,

@@ -3,7 +3,8 @@
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-/// Text that needs no escapes in JSON, and that the hub stores at its full size. A repeated letter would measure nothing.
+/// Text that needs no escapes in JSON, and that the hub stores at its full size. A repeated letter would
+/// measure nothing.
 #[must_use]
 pub fn incompressible_text(bytes: usize) -> String {
     let ascii = SmallRng::seed_from_u64(0).random_iter::<u8>().map(|byte| char::from(byte >> 1));

@@ -23,7 +23,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 const MAX_GAP: Duration = Duration::from_secs(60);
 /// How long to watch messages in a database after a kill. By then, another node leads `control`.
 const OBSERVATION_WINDOW: Duration = Duration::from_secs(3);
-/// How long to wait for the answer to a probe. It is short, so that a probe lost by a dying leader is soon repeated.
+/// How long to wait for the answer to a probe. It is short, so that a probe lost by a dying leader is soon
+/// repeated.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How failover is measured.
@@ -31,12 +32,12 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct FailoverOptions {
     /// Number of kills.
     pub kills: usize,
-    /// If true, registrations are written and the leader of `control` is killed; otherwise messages and the leader of
-    /// `messages`. If a database stores the messages, there is no group `messages`: the leader of `control` is killed, which
-    /// must not affect them.
+    /// If true, registrations are written and the leader of `control` is killed; otherwise messages and the
+    /// leader of `messages`. If a database stores the messages, there is no group `messages`: the leader of
+    /// `control` is killed, which must not affect them.
     pub control: bool,
-    /// If true, the leader is frozen, so its connections stay open, as if its machine had lost power. It is killed once
-    /// another node leads.
+    /// If true, the leader is frozen, so its connections stay open, as if its machine had lost power. It is
+    /// killed once another node leads.
     pub freeze: bool,
     /// Time between the return of a killed node and the next kill.
     pub kill_interval: Duration,
@@ -57,12 +58,13 @@ pub struct FailoverReport {
     pub nodes: usize,
     /// How often the leader was killed.
     pub kills: usize,
-    /// For each kill, the time until the next committed write. For messages in a database, the longest time without one after
-    /// the kill.
+    /// For each kill, the time until the next committed write. For messages in a database, the longest time
+    /// without one after the kill.
     pub gaps_ms: Vec<f64>,
     /// The quantiles of these gaps.
     pub gap: Quantiles,
-    /// For messages in a database: the longest time without a committed write and without a kill, for comparison.
+    /// For messages in a database: the longest time without a committed write and without a kill, for
+    /// comparison.
     pub usual_gap: Option<Quantiles>,
     /// Writes that were answered with 2xx.
     pub accepted: u64,
@@ -234,8 +236,8 @@ impl Prober {
         Ok(())
     }
 
-    /// The longest time without a committed write after `killed`. Ends with the first write committed at least `watched`
-    /// after `killed`.
+    /// The longest time without a committed write after `killed`. Ends with the first write committed at
+    /// least `watched` after `killed`.
     async fn gap_after(
         &mut self,
         harness: &Harness,

@@ -196,16 +196,16 @@ impl Harness {
         Ok(())
     }
 
-    /// Keeps the receiver of a single service until the harness ends, so that the service can take its last messages even after
-    /// the measurement was stopped.
+    /// Keeps the receiver of a single service until the harness ends, so that the service can take its last
+    /// messages even after the measurement was stopped.
     pub(super) fn keep_receiver(&self, receiver: Receiver) -> Rc<Receiver> {
         let receiver = Rc::new(receiver);
         self.extra_receivers.borrow_mut().push(Rc::clone(&receiver));
         receiver
     }
 
-    /// Notes a service that a client of the measurement registers, so that it is removed afterwards. Our own cluster ends with
-    /// its services.
+    /// Notes a service that a client of the measurement registers, so that it is removed afterwards. Our own
+    /// cluster ends with its services.
     pub(super) fn track_service(&self, name: String) {
         if self.cluster.is_none() {
             self.registered.borrow_mut().insert(name);
@@ -218,8 +218,8 @@ impl Harness {
         self.registered.borrow().iter().cloned().collect()
     }
 
-    /// Removes the services that were registered. If a message has not arrived, all of them stay: without its service, it could
-    /// become a dead letter.
+    /// Removes the services that were registered. If a message has not arrived, all of them stay: without its
+    /// service, it could become a dead letter.
     pub async fn clean_up(&self) {
         if self.ledger.lock().totals().missing() > 0 {
             return;
@@ -232,7 +232,8 @@ impl Harness {
         }
     }
 
-    /// The same after the measurement was stopped: waits for the last messages first, and gives up after ten seconds.
+    /// The same after the measurement was stopped: waits for the last messages first, and gives up after ten
+    /// seconds.
     pub async fn clean_up_after_stop(&self) {
         if self.registered.borrow().is_empty() {
             return;

@@ -1,5 +1,5 @@
-//! Measures whether a hanging target slows down the others. Runs the same load twice: with all targets healthy, and with one
-//! that receives messages but does not answer.
+//! Measures whether a hanging target slows down the others. Runs the same load twice: with all targets
+//! healthy, and with one that receives messages but does not answer.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -103,8 +103,8 @@ impl IsolationReport {
     }
 }
 
-/// Runs the measurement; `progress` gets progress messages. All targets of the harness stay healthy; one more is registered that
-/// hangs.
+/// Runs the measurement; `progress` gets progress messages. All targets of the harness stay healthy; one more
+/// is registered that hangs.
 ///
 /// # Errors
 /// When the target cannot be registered, or latencies cannot be counted.
@@ -185,7 +185,8 @@ fn target_clients(
         .collect())
 }
 
-/// Runs the rounds. Returns the median latency from answer to arrival at the others, and from request to answer.
+/// Runs the rounds. Returns the median latency from answer to arrival at the others, and from request to
+/// answer.
 async fn rounds(
     harness: &Harness,
     options: &IsolationOptions,
@@ -208,7 +209,8 @@ async fn rounds(
     Ok((median(&deliveries), median(&accepts)))
 }
 
-/// The median of each quantile, so that a single round disturbed by something else on the machine has no effect.
+/// The median of each quantile, so that a single round disturbed by something else on the machine has no
+/// effect.
 fn median(rounds: &[Quantiles]) -> Quantiles {
     let of = |value: fn(&Quantiles) -> f64| {
         let mut values: Vec<f64> = rounds.iter().map(value).collect();

@@ -118,8 +118,8 @@ impl Ledger {
         self.latencies.clear();
     }
 
-    /// Removes settled ids, oldest first, until at most `keep` ids remain; the counts stay. If a removed id arrives again, it
-    /// counts as unanswered.
+    /// Removes settled ids, oldest first, until at most `keep` ids remain; the counts stay. If a removed id
+    /// arrives again, it counts as unanswered.
     pub fn prune(&mut self, keep: usize) {
         while self.entries.len() > keep {
             let settled = self

@@ -1,5 +1,5 @@
-//! A service that accepts every delivery and records it in the ledger. As a transaction participant it does no work, and
-//! answers at once.
+//! A service that accepts every delivery and records it in the ledger. As a transaction participant it does
+//! no work, and answers at once.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -182,7 +182,8 @@ async fn handle_request(
     }
     if delivery {
         let mut held = state.held.clone();
-        // Without a sender, the delivery is not held. If the caller gives up meanwhile, this future is dropped here.
+        // Without a sender, the delivery is not held. If the caller gives up meanwhile, this future is
+        // dropped here.
         drop(held.wait_for(|held| !held).await);
     }
     if delivery && !state.handler_time.is_zero() {

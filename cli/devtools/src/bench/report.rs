@@ -67,9 +67,11 @@ pub struct Report {
     pub written_bytes_per_message: Option<f64>,
     /// The usage of each node, if the cluster is our own and the system counts it.
     pub node_usage: Vec<NodeUsage>,
-    /// Seconds of processor time used by the generator and the receiver; absent if the system does not count them.
+    /// Seconds of processor time used by the generator and the receiver; absent if the system does not count
+    /// them.
     pub generator_cpu_s: Option<f64>,
-    /// The file system of the nodes' data; absent if the cluster is not our own, or the system does not name it.
+    /// The file system of the nodes' data; absent if the cluster is not our own, or the system does not name
+    /// it.
     pub file_system: Option<FileSystem>,
     /// Processors of this machine.
     pub processors: usize,

@@ -1,4 +1,5 @@
-//! Measurements at a steady load: messages one by one or in batches, the delivery patterns, sagas, registry writes, reads.
+//! Measurements at a steady load: messages one by one or in batches, the delivery patterns, sagas, registry
+//! writes, reads.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Measures the hub's own cost of transactions: each is begun, prepared and committed in one call, with participants that do
-//! nothing.
+//! Measures the hub's own cost of transactions: each is begun, prepared and committed in one call, with
+//! participants that do nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

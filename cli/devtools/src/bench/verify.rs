@@ -21,8 +21,8 @@ struct Page {
     next_cursor: Option<String>,
 }
 
-/// Counts the accepted messages in the store. Reads all lists page by page, then looks up the missing ones individually,
-/// since lists may lag.
+/// Counts the accepted messages in the store. Reads all lists page by page, then looks up the missing ones
+/// individually, since lists may lag.
 pub(super) async fn count_stored(harness: &Harness) -> Result<u64, Error> {
     let accepted: Vec<u128> = harness.ledger.lock().accepted().collect();
     let mut found = BTreeSet::new();

@@ -40,8 +40,8 @@ pub struct DevCluster {
 }
 
 impl DevCluster {
-    /// Starts the nodes, lets them form a cluster, and waits until all vote and answer. Call this only on the main thread:
-    /// the kernel ends the nodes when the thread that started them ends.
+    /// Starts the nodes, lets them form a cluster, and waits until all vote and answer. Call this only on the
+    /// main thread: the kernel ends the nodes when the thread that started them ends.
     ///
     /// # Errors
     /// When a node does not start or the cluster does not form in time.

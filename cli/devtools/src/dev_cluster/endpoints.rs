@@ -25,7 +25,8 @@ impl Endpoints {
     /// The file's name in the data folder.
     pub(super) const FILE: &'static str = "endpoints.json";
 
-    /// Reads what the process `pid` wrote; `None` if it has not written yet, or if the file is from an earlier process.
+    /// Reads what the process `pid` wrote; `None` if it has not written yet, or if the file is from an
+    /// earlier process.
     pub(super) fn read(folder: &Path, pid: u32) -> Option<Self> {
         let text = std::fs::read(folder.join(Self::FILE)).ok()?;
         serde_json::from_slice::<Self>(&text).ok().filter(|found| found.pid == pid)

@@ -55,8 +55,8 @@ impl Folder {
         self.path.join(format!("node-{number}"))
     }
 
-    /// The id of a node, if its cluster has admitted it. The id is the index of the log entry that admitted the node, so ids have
-    /// gaps.
+    /// The id of a node, if its cluster has admitted it. The id is the index of the log entry that admitted
+    /// the node, so ids have gaps.
     pub(super) fn id(&self, number: usize) -> Option<u64> {
         #[derive(Deserialize)]
         struct Identity {

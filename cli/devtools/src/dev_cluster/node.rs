@@ -12,8 +12,8 @@ use url::Url;
 
 use super::{Endpoints, Error, PARENT_PID, folder};
 
-/// Environment variables that every node inherits. Others could change the settings of a measurement by accident, so `dev` passes
-/// its settings on explicitly.
+/// Environment variables that every node inherits. Others could change the settings of a measurement by
+/// accident, so `dev` passes its settings on explicitly.
 const INHERITED_ENV: [&str; 8] =
     ["PATH", "HOME", "TMPDIR", "LANG", "RUST_BACKTRACE", "RUST_LOG", "LOG_LEVEL", "LD_PRELOAD"];
 
@@ -125,8 +125,8 @@ impl Node {
         Ok(())
     }
 
-    /// Takes over the id that the cluster gave it, and moves its log to this path. The running process keeps the file open, and
-    /// goes on writing to it.
+    /// Takes over the id that the cluster gave it, and moves its log to this path. The running process keeps
+    /// the file open, and goes on writing to it.
     pub(super) fn set_id(&mut self, id: u64, log: PathBuf) -> Result<(), Error> {
         self.spec.number = id;
         if self.spec.log != log {
@@ -233,7 +233,8 @@ impl Node {
     }
 }
 
-/// The program's path from the root, since the process starts in the node's folder. A name without a folder is looked up in PATH.
+/// The program's path from the root, since the process starts in the node's folder. A name without a folder
+/// is looked up in PATH.
 fn absolute_program(program: &Path) -> std::io::Result<PathBuf> {
     if program.components().count() == 1 { Ok(program.to_owned()) } else { std::path::absolute(program) }
 }

@@ -15,7 +15,8 @@ pub struct Options {
     pub nodes: usize,
     /// The address on which the nodes serve REST. Between each other, they always use loopback.
     pub listen: IpAddr,
-    /// First REST port; each further node uses the next one. Ports between nodes are 100 higher. 0 chooses free ports.
+    /// First REST port; each further node uses the next one. Ports between nodes are 100 higher. 0 chooses
+    /// free ports.
     pub base_port: u16,
     /// Folder for the data. `None`: a temporary folder that is removed with the cluster.
     pub data: Option<PathBuf>,
@@ -25,7 +26,8 @@ pub struct Options {
     pub auth: bool,
     /// Heartbeat and election times: `default`, `fast` or `wan`.
     pub profile: Option<String>,
-    /// Further settings, `section.key=value`. Paths in them start at the root, since each node runs in its own folder.
+    /// Further settings, `section.key=value`. Paths in them start at the root, since each node runs in its
+    /// own folder.
     pub settings: Vec<String>,
     /// Further environment variables of the nodes, such as `DATABASE_URL`.
     pub environment: Vec<(String, SecretString)>,

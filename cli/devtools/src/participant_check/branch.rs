@@ -48,8 +48,8 @@ impl Branch<'_> {
         self.expect_response(call, epoch, expected).await.map(drop)
     }
 
-    /// Expects a yes vote that says `prepared`, or else a `status` that does: a service that answers 2xx to everything does not
-    /// know what it promises.
+    /// Expects a yes vote that says `prepared`, or else a `status` that does: a service that answers 2xx to
+    /// everything does not know what it promises.
     pub(super) async fn expect_prepared(&self) -> Result<(), String> {
         let response = self.expect_response(Call::Prepare, 1, Expected::Yes).await?;
         let names_state = matches!(response, CallResult::Response { state: Some(_), .. });

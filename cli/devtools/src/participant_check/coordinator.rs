@@ -1,4 +1,5 @@
-//! Acts as the hub towards a participant: makes the same calls with the same headers, but without a real transaction.
+//! Acts as the hub towards a participant: makes the same calls with the same headers, but without a real
+//! transaction.
 
 use std::cell::Cell;
 use std::sync::Arc;

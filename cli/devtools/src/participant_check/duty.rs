@@ -102,7 +102,8 @@ impl Duty {
         }
     }
 
-    /// Tests the duty; an error says what went wrong. `None` if the test needs a restart, and there is no way to do one.
+    /// Tests the duty; an error says what went wrong. `None` if the test needs a restart, and there is no way
+    /// to do one.
     pub(super) async fn check(
         self,
         coordinator: &Coordinator,
@@ -157,7 +158,8 @@ async fn check_status(coordinator: &Coordinator) -> Result<(), String> {
     Ok(())
 }
 
-/// Makes two calls at once, and one more. The hub repeats a call whose answer is late, while the first may still be running.
+/// Makes two calls at once, and one more. The hub repeats a call whose answer is late, while the first may
+/// still be running.
 async fn check_idempotence(coordinator: &Coordinator) -> Result<(), String> {
     for (end, _) in OUTCOMES {
         coordinator
@@ -193,7 +195,8 @@ async fn check_overtaken_prepare(coordinator: &Coordinator) -> Result<(), String
     for _ in 0..RACE_RUNS {
         coordinator
             .with_new_branch(async |branch| {
-                // The vote depends on which call came first. Either way the branch must have ended afterwards.
+                // The vote depends on which call came first. Either way the branch must have ended
+                // afterwards.
                 let (_vote, aborted) =
                     tokio::join!(branch.vote(1), branch.expect(Call::Abort, 1, Expected::Yes));
                 aborted?;

@@ -1,4 +1,5 @@
-//! `participant check`: acts as the hub towards a transaction participant, and finds the duties that it fails.
+//! `participant check`: acts as the hub towards a transaction participant, and finds the duties that it
+//! fails.
 
 mod branch;
 mod coordinator;
@@ -27,7 +28,8 @@ pub struct Finding {
     pub rule: &'static str,
 }
 
-/// Tests every duty, each with its own transactions. Duties that need a restart are tested only if there is a way to restart.
+/// Tests every duty, each with its own transactions. Duties that need a restart are tested only if there is a
+/// way to restart.
 ///
 /// # Errors
 /// Nothing answers at all.

@@ -1,5 +1,5 @@
-//! Finds the messages in JSON text: one on each line, the elements of arrays, or indented objects as `jq` prints them. Files of
-//! these kinds may follow each other.
+//! Finds the messages in JSON text: one on each line, the elements of arrays, or indented objects as `jq`
+//! prints them. Files of these kinds may follow each other.
 
 use super::text::{TextReader, is_line_end};
 use super::{Entry, NOT_UTF8, ReadError, too_long};

@@ -1,4 +1,5 @@
-//! Files of messages, as people and programs save them: JSON Lines, JSON arrays, or CSV. Only one message at a time is in memory.
+//! Files of messages, as people and programs save them: JSON Lines, JSON arrays, or CSV. Only one message at
+//! a time is in memory.
 
 mod json;
 mod rows;

@@ -1,5 +1,5 @@
-//! Splits CSV into rows and cells. The `csv` crate is not used, because it accepts any quoting: after a missing quote, it would
-//! merge rows without an error.
+//! Splits CSV into rows and cells. The `csv` crate is not used, because it accepts any quoting: after a
+//! missing quote, it would merge rows without an error.
 
 use super::text::{TextReader, is_line_end};
 use super::{NOT_UTF8, ReadError, too_long};

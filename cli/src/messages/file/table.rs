@@ -262,8 +262,8 @@ impl TableReader {
         Ok(())
     }
 
-    /// Whether a row begins another table. A word such as `target` may also be a value, so the row must name all the same columns,
-    /// or only columns, one of which is known as `content.name` is.
+    /// Whether a row begins another table. A word such as `target` may also be a value, so the row must name
+    /// all the same columns, or only columns, one of which is known as `content.name` is.
     fn is_header(&self, cells: &[String]) -> bool {
         let Ok(columns) = parse_header(cells) else { return false };
         let is_repeated = |column: &Column| *column == Column::Unnamed || columns.contains(column);

@@ -1,5 +1,5 @@
-//! Reads a file as UTF-8 bytes, and counts its lines. They end in LF, CRLF or CR. It never waits for more input than it was asked
-//! for, so a line on a pipe is complete at once.
+//! Reads a file as UTF-8 bytes, and counts its lines. They end in LF, CRLF or CR. It never waits for more
+//! input than it was asked for, so a line on a pipe is complete at once.
 
 use std::collections::VecDeque;
 use std::io::{self, BufReader, Bytes, Read};
@@ -70,8 +70,8 @@ impl TextReader {
         Ok(line)
     }
 
-    /// Skips blank lines and byte-order marks, and returns the first byte that is no blank. The blanks before it on its line
-    /// stay: they may be empty cells.
+    /// Skips blank lines and byte-order marks, and returns the first byte that is no blank. The blanks before
+    /// it on its line stay: they may be empty cells.
     pub(super) fn peek_past_blanks(&mut self) -> io::Result<Option<u8>> {
         let mut blanks = 0;
         loop {

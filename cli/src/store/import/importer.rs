@@ -90,7 +90,8 @@ impl Importer {
         rows: &mut Vec<LegacyMessage>,
         attempt: SendAttempt,
     ) -> Result<Option<Error>, Failure> {
-        // A row that is in doubt keeps the time of its first request, and a refusal of this one does not end the doubt.
+        // A row that is in doubt keeps the time of its first request, and a refusal of this one does not end
+        // the doubt.
         let ids = rows.iter().map(|row| row.id);
         let fresh: HashSet<Uuid> = ids
             .filter(|row| self.journal.state(*row, &attempt, self.key_retention) != RowState::InDoubt)

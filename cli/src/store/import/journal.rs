@@ -1,7 +1,8 @@
 //! The journal of an import: a file of JSON lines that says which rows the hub has accepted.
 //!
-//! A row is recorded before it is sent, and again with its result. In between it is in doubt, and only its idempotency key keeps
-//! a second request from storing it twice. The hub forgets keys after their retention, and keeps them apart by caller.
+//! A row is recorded before it is sent, and again with its result. In between it is in doubt, and only its
+//! idempotency key keeps a second request from storing it twice. The hub forgets keys after their retention,
+//! and keeps them apart by caller.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File, TryLockError};

@@ -1,10 +1,10 @@
-//! A macro that defines frozen shapes. Each shape exists twice, as it is stored and as the code works with it; the macro
-//! generates the conversions between the two.
+//! A macro that defines frozen shapes. Each shape exists twice, as it is stored and as the code works with
+//! it; the macro generates the conversions between the two.
 
 use serde::{Deserialize, Serialize};
 
-/// Defines a frozen shape, and the conversions between it and the type that the code works with. The fields after `without` are
-/// newer than the shape, and are read as their defaults.
+/// Defines a frozen shape, and the conversions between it and the type that the code works with. The fields
+/// after `without` are newer than the shape, and are read as their defaults.
 macro_rules! frozen {
     (struct $frozen:ident of $own:ident { $($field:ident: $type:ty),* $(,)? } $(without { $($newer:ident),* })?) => {
         #[derive(Serialize, Deserialize)]

@@ -1,8 +1,8 @@
-//! The formats in which the control group stores and sends its data: frozen shapes, apart from the types that the code works
-//! with.
+//! The formats in which the control group stores and sends its data: frozen shapes, apart from the types that
+//! the code works with.
 //!
-//! A released shape never changes. To change what is written, add a new version of its kind beside the old one.
-//! A record that keeps growing has [tagged fields](tagged) instead.
+//! A released shape never changes. To change what is written, add a new version of its kind beside the old
+//! one. A record that keeps growing has [tagged fields](tagged) instead.
 
 mod access;
 mod breaker;

@@ -1,7 +1,7 @@
 //! The last version of a whole service, with [tagged fields](super::tagged).
 //!
-//! It is written for a service whose settings have owners. Only a command of [`Formats::V0_6`] gives it those, so
-//! all replicas switch at the same entry.
+//! It is written for a service whose settings have owners. Only a command of [`Formats::V0_6`] gives it
+//! those, so all replicas switch at the same entry.
 //!
 //! [`Formats::V0_6`]: crate::control::Formats::V0_6
 

@@ -1,5 +1,5 @@
-//! Frozen shapes of a whole service. Each version is written only for services that the one before cannot express.
-//! The last is in [`super::owned_service`].
+//! Frozen shapes of a whole service. Each version is written only for services that the one before cannot
+//! express. The last is in [`super::owned_service`].
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The settings of a service, with [tagged fields](super::tagged). Commands, snapshots and replies share them.
+//! The settings of a service, with [tagged fields](super::tagged). Commands, snapshots and replies share
+//! them.
 
 use std::collections::BTreeMap;
 

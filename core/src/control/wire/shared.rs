@@ -101,8 +101,8 @@ enum CheckKindV2 {
     Ttl,
 }
 
-/// Adds checks by TCP and by heartbeat, and the removal of critical instances. Written only for checks that the first version
-/// cannot express.
+/// Adds checks by TCP and by heartbeat, and the removal of critical instances. Written only for checks that
+/// the first version cannot express.
 #[derive(Serialize, Deserialize)]
 pub(super) struct HealthCheckV2 {
     kind: CheckKindV2,

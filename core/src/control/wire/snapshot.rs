@@ -1,5 +1,5 @@
-//! The whole control state as a series of envelopes: a header with counts, then members, services, breakers, transactions, jobs
-//! and other parts, and at the end the remembered requests.
+//! The whole control state as a series of envelopes: a header with counts, then members, services, breakers,
+//! transactions, jobs and other parts, and at the end the remembered requests.
 
 use std::sync::Arc;
 

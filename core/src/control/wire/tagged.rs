@@ -1,5 +1,5 @@
-//! What records with tagged fields share. They are Protocol Buffers inside an envelope, so a new field needs only
-//! a new tag, and no new version.
+//! What records with tagged fields share. They are Protocol Buffers inside an envelope, so a new field needs
+//! only a new tag, and no new version.
 //!
 //! A tag is never reused. A node skips a tag that it does not know, so a new field must be refused until the
 //! cluster writes the formats of its version. The replicas' hash needs equal bytes for equal values, so no

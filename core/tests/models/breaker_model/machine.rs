@@ -133,8 +133,8 @@ impl Replica {
         let held = before.mode.is_forced() && before.mode_until.is_some_and(|until| until > cx.clock);
         let moved = (before.mode, &before.phase) != (self.record.mode, &self.record.phase);
         self.seen.forced_moved |= held && moved && !matches!(entry.command, Command::Hold(_));
-        // The contents of transitions are not checked here, and would make every path lead to a state of its own. Keep one as a
-        // marker, because it distinguishes a record that has changed from a new one.
+        // The contents of transitions are not checked here, and would make every path lead to a state of its
+        // own. Keep one as a marker, because it distinguishes a record that has changed from a new one.
         if !self.record.transitions.is_empty() {
             self.record.transitions.clear();
             let closed = State::Closed;

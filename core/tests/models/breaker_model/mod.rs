@@ -1,8 +1,9 @@
-//! A model checker for breakers. On the real record, it tries every order in which the proposals of a small cluster can be made,
-//! lost, repeated, delayed and applied, and in which its leader and the leader's clock can change. The properties of breakers
-//! must hold in all of them.
+//! A model checker for breakers. On the real record, it tries every order in which the proposals of a small
+//! cluster can be made, lost, repeated, delayed and applied, and in which its leader and the leader's clock
+//! can change. The properties of breakers must hold in all of them.
 //!
-//! To show that the properties can fail, each has to catch a mistake that is planted between the model and the record.
+//! To show that the properties can fail, each has to catch a mistake that is planted between the model and
+//! the record.
 
 mod machine;
 mod probes;
@@ -14,8 +15,8 @@ use machine::Bug;
 
 use stateright::{Checker, HasDiscoveries, Model};
 
-/// A model with a limit on how deep the checker explores it. The limit is the same with and without a mistake: otherwise, a
-/// property could hold only because the search ends before the step that violates it.
+/// A model with a limit on how deep the checker explores it. The limit is the same with and without a
+/// mistake: otherwise, a property could hold only because the search ends before the step that violates it.
 trait Bounded: Model + Send + Sync + 'static {
     const DEPTH: usize;
 }
@@ -29,7 +30,8 @@ impl Bounded for votes::Votes {
     const DEPTH: usize = 10;
 }
 
-/// Explores everything. Fails if a property does not hold, or if an outcome that must be possible is not reached.
+/// Explores everything. Fails if a property does not hold, or if an outcome that must be possible is not
+/// reached.
 fn assert_holds<M>(model: M, at_least: usize)
 where
     M: Bounded,

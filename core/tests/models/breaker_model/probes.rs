@@ -1,5 +1,6 @@
-//! Probes: two nodes that both hold due messages, on a breaker that is open. Proposals may be late, lost or repeated, the
-//! leader may change to one whose clock is two seconds ahead, and an operator may force the breaker open and release it.
+//! Probes: two nodes that both hold due messages, on a breaker that is open. Proposals may be late, lost or
+//! repeated, the leader may change to one whose clock is two seconds ahead, and an operator may force the
+//! breaker open and release it.
 
 use std::time::Duration;
 
@@ -101,7 +102,8 @@ impl Probes {
         is_due.then_some((record.epoch, local))
     }
 
-    /// Entries that all replicas have applied are dropped from the log, so that worlds that differ only in them count as one.
+    /// Entries that all replicas have applied are dropped from the log, so that worlds that differ only in
+    /// them count as one.
     fn catch_up(&self, world: &mut World, node: usize) {
         let own_time = world.second * 1_000 + i64::try_from(node).unwrap() * 7;
         while let Some(entry) = world.log.get(world.replicas[node].applied) {
@@ -115,8 +117,8 @@ impl Probes {
     }
 }
 
-/// A node's own clock. Node 0's clock is three seconds behind, so that it differs as much as is allowed from the time that node 1
-/// stamps.
+/// A node's own clock. Node 0's clock is three seconds behind, so that it differs as much as is allowed from
+/// the time that node 1 stamps.
 fn clock(world: &World, node: usize) -> Timestamp {
     at((world.second - if node == 0 { 3 } else { 0 }) * 1_000)
 }
@@ -320,7 +322,8 @@ impl Probes {
         match self.gate(world, node) {
             Gate::Allow(pass @ CallPermit::Probe { .. }) => {
                 let started = world.locals[node].begin(pass, &config(), now);
-                // The delivery is limited to two seconds, and by the end of its lease on the node's own clock.
+                // The delivery is limited to two seconds, and by the end of its lease on the node's own
+                // clock.
                 let CallPermit::Probe { deadline, .. } = pass else { return };
                 let left = i64::try_from(deadline.since(now).as_secs()).unwrap().min(2);
                 world.under_way.push((node, started, world.second + left));

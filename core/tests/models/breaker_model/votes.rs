@@ -1,7 +1,7 @@
-//! Votes of three nodes: one has a bad network and sees failures, one sees successes, and one has no traffic. Reports of the
-//! first node and the leader's timer may be late or lost, the leader may change, and an operator may reset the breaker, so
-//! that reports from an older epoch arrive. Reports of the second node are not lost: the contract relies on proposals being
-//! made within the window.
+//! Votes of three nodes: one has a bad network and sees failures, one sees successes, and one has no traffic.
+//! Reports of the first node and the leader's timer may be late or lost, the leader may change, and an
+//! operator may reset the breaker, so that reports from an older epoch arrive. Reports of the second node are
+//! not lost: the contract relies on proposals being made within the window.
 
 use hub_core::breaker::{BreakerVote, Cause, Counts, Phase, Record, Report, State};
 use hub_core::id::NodeId;
@@ -122,7 +122,8 @@ fn dismissed(replica: &Replica) -> bool {
     said && !gathers
 }
 
-/// Whether this is a healthy node that sees a failure report, has not answered it, and has no answer on its way.
+/// Whether this is a healthy node that sees a failure report, has not answered it, and has no answer on its
+/// way.
 fn must_object(world: &World, node: usize) -> bool {
     let record = &world.replicas[node].record;
     let (gathers, said) = gathering(record, node);
@@ -142,7 +143,8 @@ impl Model for Votes {
     }
 
     fn actions(&self, world: &World, steps: &mut Vec<Step>) {
-        // Time does not pass while something has to be answered within the window: it is answered before the window ends.
+        // Time does not pass while something has to be answered within the window: it is answered before the
+        // window ends.
         let current = |node: &Replica| node.applied == world.log.len();
         let pending = !self.outage && world.flight.iter().any(is_objection)
             || self.must_object(world, HEALTHY)

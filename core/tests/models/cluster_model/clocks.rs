@@ -17,8 +17,8 @@ const TOLERANCE_MS: i64 = 5_000;
 pub(crate) struct LastWrite {
     cluster: u64,
     time: i64,
-    /// The most that the cluster's time was ever ahead of the true time. If it is less ahead now, the time stood still for a
-    /// while, which looks the same as a pause of all nodes.
+    /// The most that the cluster's time was ever ahead of the true time. If it is less ahead now, the time
+    /// stood still for a while, which looks the same as a pause of all nodes.
     ahead: i64,
 }
 
@@ -57,8 +57,8 @@ impl World {
         clock.map_or(Timestamp::EPOCH, |clock| clock.now(self.since_boot()))
     }
 
-    /// Sets the clock of a node that starts or begins to lead. It is not behind the newest entry, nor behind the time that
-    /// the node has already shown to others.
+    /// Sets the clock of a node that starts or begins to lead. It is not behind the newest entry, nor behind
+    /// the time that the node has already shown to others.
     pub(crate) fn init_clock(&mut self, at: usize) {
         let newest = self.folder(at).and_then(|folder| folder.log.last());
         let newest = newest.map_or(Timestamp::EPOCH, |entry| entry.time);
@@ -95,8 +95,8 @@ impl World {
         }
     }
 
-    /// Durations must be correct: the cluster's time never goes back, and never gets further ahead of the true time than it
-    /// was when the cluster was founded, whatever single clocks show.
+    /// Durations must be correct: the cluster's time never goes back, and never gets further ahead of the
+    /// true time than it was when the cluster was founded, whatever single clocks show.
     pub(crate) fn check_time(&mut self, cluster: u64, time: Timestamp) -> Result<(), String> {
         let (time, ahead) = (time.as_millis(), time.as_millis() - self.true_time());
         let last =

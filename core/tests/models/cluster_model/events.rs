@@ -12,7 +12,8 @@ pub(crate) enum Bug {
     None,
     /// A node with an older copy of its folder votes at once.
     OldCopiesVote,
-    /// Only a leader answers a node that has started, and only with what the node has acknowledged in its term.
+    /// Only a leader answers a node that has started, and only with what the node has acknowledged in its
+    /// term.
     OnlyThisTermCounts,
     /// Only a leader answers a node that has started.
     OnlyLeadersAnswer,
@@ -128,7 +129,8 @@ pub(crate) fn recover(world: &mut World) -> Result<(), String> {
     check_healthy(world, nodes, "recovery")
 }
 
-/// Whether a machine's node does its part: it votes in the cluster that has the leader, and has all committed entries.
+/// Whether a machine's node does its part: it votes in the cluster that has the leader, and has all committed
+/// entries.
 fn is_healthy(world: &World, at: usize) -> bool {
     let Some(leader) = world.leader().and_then(|leader| world.machines[leader].folder.as_ref()) else {
         return false;
@@ -149,17 +151,19 @@ fn is_healthy(world: &World, at: usize) -> bool {
 struct FaultBudget {
     /// Whether more than half of the nodes are well without it.
     few: bool,
-    /// Whether all nodes have a folder with which they vote, and the right time: it is then safe to stop any of them.
+    /// Whether all nodes have a folder with which they vote, and the right time: it is then safe to stop any
+    /// of them.
     whole: bool,
-    /// Whether a majority of the nodes answers without it, and one of them has all committed entries. Otherwise, nobody could
-    /// tell it that its copy is old.
+    /// Whether a majority of the nodes answers without it, and one of them has all committed entries.
+    /// Otherwise, nobody could tell it that its copy is old.
     witnessed: bool,
-    /// Whether another node waits for an entry that only this one has. If it is lost, nobody can tell whether it was
-    /// acknowledged, so the cluster rightly stops.
+    /// Whether another node waits for an entry that only this one has. If it is lost, nobody can tell whether
+    /// it was acknowledged, so the cluster rightly stops.
     awaited: bool,
     /// Whether all nodes are well.
     all_healthy: bool,
-    /// Whether the cluster knows the node at its present address: an empty folder elsewhere rightly founds a new cluster.
+    /// Whether the cluster knows the node at its present address: an empty folder elsewhere rightly founds a
+    /// new cluster.
     known: bool,
     /// Whether it has a folder.
     full: bool,

@@ -1,4 +1,5 @@
-//! What a node that has started asks the others, so that an old copy of its folder elects nobody who lacks committed entries.
+//! What a node that has started asks the others, so that an old copy of its folder elects nobody who lacks
+//! committed entries.
 
 use std::collections::BTreeSet;
 

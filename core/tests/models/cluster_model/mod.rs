@@ -1,9 +1,9 @@
-//! Plays thousands of generated sequences of events on nodes: they are started, stopped, emptied, restored from an older copy,
-//! moved, cut off, stalled and slowed down. The hub's own code makes the decisions about the cluster; the log and the votes are a
-//! small model of Raft.
+//! Plays thousands of generated sequences of events on nodes: they are started, stopped, emptied, restored
+//! from an older copy, moved, cut off, stalled and slowed down. The hub's own code makes the decisions about
+//! the cluster; the log and the votes are a small model of Raft.
 //!
-//! As long as fewer than half of the nodes are unwell at a time, there is one cluster in the end, it has every acknowledged
-//! entry, and it can write again.
+//! As long as fewer than half of the nodes are unwell at a time, there is one cluster in the end, it has
+//! every acknowledged entry, and it can write again.
 
 mod clocks;
 mod events;

@@ -56,7 +56,8 @@ pub(crate) struct Process {
     heard: u64,
     /// Addresses that other nodes have announced.
     pub(crate) announced: BTreeMap<u64, String>,
-    /// On the leader: what followers have acknowledged, since when nodes have been silent, and which have caught up.
+    /// On the leader: what followers have acknowledged, since when nodes have been silent, and which have
+    /// caught up.
     pub(crate) acknowledged: BTreeMap<u64, LogEnd>,
     silent: BTreeMap<u64, u64>,
     steady: CatchUpTracker,
@@ -326,8 +327,8 @@ impl World {
         Ok(())
     }
 
-    /// Nodes of one cluster that can reach each other announce their addresses, whether they found each other through their
-    /// settings or already knew each other.
+    /// Nodes of one cluster that can reach each other announce their addresses, whether they found each other
+    /// through their settings or already knew each other.
     fn exchange_addresses(&mut self, at: usize) {
         let Some((cluster, id)) = self.folder(at).map(|folder| (folder.cluster, folder.id)) else { return };
         let address = self.machines[at].address.clone();

@@ -46,8 +46,8 @@ pub(crate) struct Folder {
     pub(crate) vote: Vote,
     pub(crate) log: Vec<Entry>,
     pub(crate) committed: usize,
-    /// The end of the log that the node may have acknowledged before. Until its log is that long again, it does not stand for
-    /// election, and votes as if it were.
+    /// The end of the log that the node may have acknowledged before. Until its log is that long again, it
+    /// does not stand for election, and votes as if it were.
     pub(crate) hold: Option<LogEnd>,
 }
 
@@ -75,8 +75,8 @@ impl Folder {
         Default::default()
     }
 
-    /// Whether these nodes can decide: a majority of the voters, and also of the previous voters while the change is not
-    /// committed.
+    /// Whether these nodes can decide: a majority of the voters, and also of the previous voters while the
+    /// change is not committed.
     pub(crate) fn is_quorum(&self, agreeing: &BTreeSet<u64>) -> bool {
         let (_, voters, before, committed) = self.group();
         let majority = |of: &BTreeSet<u64>| of.intersection(agreeing).count() > of.len() / 2;

@@ -1,5 +1,6 @@
-//! A model checker for sagas. It runs the real state machine and the real instructions against a plain store and plain
-//! participants, in every order and with every combination of a few faults. Planted mistakes show that the properties can fail.
+//! A model checker for sagas. It runs the real state machine and the real instructions against a plain store
+//! and plain participants, in every order and with every combination of a few faults. Planted mistakes show
+//! that the properties can fail.
 
 mod attempts;
 mod world;

@@ -68,8 +68,9 @@ pub(super) enum Event {
     Read,
     Act,
     DeposedActs,
-    /// The leader dies or is deposed. What it was about to do may still happen, at any time. For the pivot, which has no expiry,
-    /// the hub relies on the deadlines of its calls: they take effect before the next tick, or never.
+    /// The leader dies or is deposed. What it was about to do may still happen, at any time. For the pivot,
+    /// which has no expiry, the hub relies on the deadlines of its calls: they take effect before the next
+    /// tick, or never.
     Crash,
     Tick,
     Abort,
@@ -246,7 +247,8 @@ impl World {
                 return None;
             }
             Event::Abort => self.saga.abort(self.now).ok()?,
-            // And before a restored pivot that its participant has never seen is retried, that no earlier step is undone.
+            // And before a restored pivot that its participant has never seen is retried, that no earlier
+            // step is undone.
             Event::Retry
                 if self.saga.was_restored
                     && self.saga.is_at_pivot()

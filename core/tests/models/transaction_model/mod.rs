@@ -1,9 +1,9 @@
-//! A model checker for transactions. On the real record and the real table of answers, it tries every order in which calls can be
-//! late, repeated, lost or overtaken, leaders can change, participants can die, and the owner can change its mind. The properties
-//! of transactions must hold in all of them.
+//! A model checker for transactions. On the real record and the real table of answers, it tries every order
+//! in which calls can be late, repeated, lost or overtaken, leaders can change, participants can die, and the
+//! owner can change its mind. The properties of transactions must hold in all of them.
 //!
-//! To show that the properties can fail, each has to catch a mistake that is planted in the leader, in a participant or in the
-//! record.
+//! To show that the properties can fail, each has to catch a mistake that is planted in the leader, in a
+//! participant or in the record.
 
 mod participant;
 mod world;

@@ -1,6 +1,6 @@
-//! The world: the real record in a log that loses what was not committed, the leader that drives it, its participants, and calls
-//! that are late, repeated, out of order or lost. The owner of the transaction may commit it or roll it back, and it may time out
-//! before all have voted.
+//! The world: the real record in a log that loses what was not committed, the leader that drives it, its
+//! participants, and calls that are late, repeated, out of order or lost. The owner of the transaction may
+//! commit it or roll it back, and it may time out before all have voted.
 
 use std::collections::BTreeSet;
 

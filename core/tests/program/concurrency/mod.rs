@@ -21,7 +21,8 @@ fn start(service: Service, nodes: u16) -> Simulation {
     Simulation::new(service, nodes, service.workers as u64 + service.handler + u64::from(nodes))
 }
 
-/// Lets the limits settle, and returns what happens then. Few workers need longer for a mean that is not chance.
+/// Lets the limits settle, and returns what happens then. Few workers need longer for a mean that is not
+/// chance.
 fn settle(simulation: &mut Simulation) -> Outcome {
     let Service { workers, handler, .. } = simulation.service;
     let period = if workers > 100 { 100 * handler } else { (600 * handler).max(10 * SECOND) };
@@ -79,7 +80,8 @@ fn services_with_quick_and_slow_types_reach_their_capacity_without_timeouts() {
     }
 }
 
-/// These miss the goal of the others: a few slow calls in a row fill the timeout, and samples of a dozen calls say little.
+/// These miss the goal of the others: a few slow calls in a row fill the timeout, and samples of a dozen
+/// calls say little.
 #[test]
 fn few_workers_whose_slow_type_takes_half_the_timeout_reach_two_thirds_of_their_capacity() {
     for (service, nodes) in cases(&[1, 4, 16], &[SECOND, 30 * SECOND], &NODES) {

@@ -41,7 +41,8 @@ pub(super) struct Service {
     /// The mean time of its handler.
     pub(super) handler: u64,
     pub(super) shape: Shape,
-    /// Its response to a call that finds no free worker. With `None`, the call waits, and is handled even after its timeout.
+    /// Its response to a call that finds no free worker. With `None`, the call waits, and is handled even
+    /// after its timeout.
     pub(super) when_busy: Option<LoadSignal>,
     /// Its immediate response to one call in twenty.
     pub(super) stray_error: Option<LoadSignal>,

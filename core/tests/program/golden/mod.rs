@@ -1,5 +1,5 @@
-//! The control group's commands, replies and snapshots, in the bytes that every released version stores in logs and files. The
-//! tests only decode them: what was written once must be readable for ever.
+//! The control group's commands, replies and snapshots, in the bytes that every released version stores in
+//! logs and files. The tests only decode them: what was written once must be readable for ever.
 //!
 //! `HUB_WRITE_GOLDEN=1` writes missing files, and never changes an existing one.
 
@@ -549,7 +549,8 @@ fn snapshots_of_every_release_are_read() {
     assert_eq!(*machine.state(), snapshot_state());
     assert_eq!(machine.request_table_usage().0, history().len());
     assert!(machine.requests_consistent());
-    // Repeats get the same replies again, and another command under a remembered id does not count as a repeat.
+    // Repeats get the same replies again, and another command under a remembered id does not count as a
+    // repeat.
     let service = machine.state().services.get(&name()).unwrap().clone();
     let service = |created, secret| Reply::Service { service: service.clone(), created, secret };
     let expected = vec![
@@ -658,8 +659,8 @@ fn a_cut_snapshot_is_an_error() {
     }
 }
 
-/// Checks a snapshot against the state that these commands lead to in an empty cluster of version 0.3. So it also pins what they
-/// do, and the ids that they derive.
+/// Checks a snapshot against the state that these commands lead to in an empty cluster of version 0.3. So it
+/// also pins what they do, and the ids that they derive.
 fn check_snapshot(name: &str, commands: impl IntoIterator<Item = Command>) -> Machine {
     let mut machine = Machine::default();
     for (index, command) in

@@ -246,7 +246,8 @@ fn refusals() -> Vec<(&'static str, Reply)> {
         .collect()
 }
 
-/// Like [`snapshot_with_transactions`], with one more transaction, in which one participant has metadata of its own.
+/// Like [`snapshot_with_transactions`], with one more transaction, in which one participant has metadata of
+/// its own.
 fn snapshot_with_own_metadata() -> Vec<u8> {
     let mut machine = Machine::decode(golden("snapshot_v3", snapshot_with_transactions)).unwrap();
     let alone = Begin { key: None, participants: participants_with_own_metadata(), ..begin() };
@@ -271,7 +272,8 @@ fn snapshots_with_own_metadata_are_read() {
     assert_eq!(Machine::decode(machine.encode().into()).unwrap(), machine);
 }
 
-/// The service takes part in two transactions, one that has ended and one that is open; then transactions are paused.
+/// The service takes part in two transactions, one that has ended and one that is open; then transactions are
+/// paused.
 fn snapshot_with_transactions() -> Vec<u8> {
     let mut machine = Machine::decode(golden("snapshot", snapshot_bytes)).unwrap();
     let registration = Registration { if_revision: None, ..participant_registration(None, false) };

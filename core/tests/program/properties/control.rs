@@ -1,4 +1,5 @@
-//! Compares the control state machine with a reference model: what exists, at which revision, and the reply to a repeat.
+//! Compares the control state machine with a reference model: what exists, at which revision, and the reply
+//! to a repeat.
 
 use std::collections::BTreeMap;
 
@@ -473,7 +474,8 @@ fn set_health(plain: &mut ModelState, index: u64, changes: &[(u8, u8, u8, Health
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// `(index step, time passed, commands)`. The flag of a registration fills in the service's current revision.
+    /// `(index step, time passed, commands)`. The flag of a registration fills in the service's current
+    /// revision.
     Apply(u64, i64, Vec<(u8, Cmd, bool)>),
     /// Repeats an earlier command under its request id, with a new secret.
     Repeat(prop::sample::Index),

@@ -1,4 +1,5 @@
-//! Compares the retry schedule, the meaning of answers and the table of states with the contract, written out.
+//! Compares the retry schedule, the meaning of answers and the table of states with the contract, written
+//! out.
 
 use std::time::Duration;
 
@@ -55,8 +56,8 @@ proptest! {
             _ => Outcome::DeadLetter(DeadReason::Rejected),
         };
         prop_assert_eq!(reaction.outcome, outcome);
-        // A service can forbid another try. What the answer says about the target stays the same, but a 401 then is an
-        // ordinary refusal.
+        // A service can forbid another try. What the answer says about the target stays the same, but a 401
+        // then is an ordinary refusal.
         let evidence = if status == 401 { Evidence::Success } else { evidence };
         let never = RetryPolicy { never_on: vec![status], ..policy };
         let last = AttemptResult::from_response(&answer, &never, done, most, NOW, |_| 0);
@@ -110,8 +111,8 @@ fn faults_of_the_hub_are_never_counted() {
     }
 }
 
-/// Every legal transition, as `messages.md` describes it: the old state, the transition, whether an attempt was counted before,
-/// and the new state.
+/// Every legal transition, as `messages.md` describes it: the old state, the transition, whether an attempt
+/// was counted before, and the new state.
 const TRANSITIONS: &str = "
     held Unhold * pending                   held Cancel * cancelled
     held Expire * expired                   pending Claim * delivering

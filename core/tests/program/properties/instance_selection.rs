@@ -34,8 +34,8 @@ fn service(plans: &[Plan]) -> Service {
     service_of(instances)
 }
 
-/// The instances that get messages other than trials: those that are neither under maintenance nor critical; if there are none,
-/// all that are not under maintenance.
+/// The instances that get messages other than trials: those that are neither under maintenance nor critical;
+/// if there are none, all that are not under maintenance.
 fn eligible(plans: &[Plan]) -> Vec<usize> {
     let standing: Vec<usize> = (0..plans.len()).filter(|at| !plans[*at].2).collect();
     let well: Vec<usize> = standing.iter().copied().filter(|at| plans[*at].1 != 2).collect();

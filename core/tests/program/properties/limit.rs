@@ -45,8 +45,8 @@ impl Bucket {
     }
 }
 
-/// One request: time since the last one, permits for each of two targets (0: not asked), whether it is all or none, and
-/// whether the caller is limited.
+/// One request: time since the last one, permits for each of two targets (0: not asked), whether it is all or
+/// none, and whether the caller is limited.
 type Step = (u64, u32, u32, bool, bool);
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {

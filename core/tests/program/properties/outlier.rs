@@ -131,7 +131,8 @@ fn service() -> Service {
     service_of((0..COUNT).map(instance))
 }
 
-/// A call under way: its instance, the instance's address at that time, when the call began, and whether it is a trial.
+/// A call under way: its instance, the instance's address at that time, when the call began, and whether it
+/// is a trial.
 struct OpenCall {
     which: usize,
     moves: usize,

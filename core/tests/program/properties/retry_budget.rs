@@ -4,8 +4,8 @@ use hub_core::delivery::RetryBudget;
 use proptest::prelude::*;
 
 proptest! {
-    /// In any history, the retries whose turn has come are at most what was saved, what was added since, and a fifth of the
-    /// traffic. Each waits no longer than time alone takes to cover it and those before it.
+    /// In any history, the retries whose turn has come are at most what was saved, what was added since, and
+    /// a fifth of the traffic. Each waits no longer than time alone takes to cover it and those before it.
     #[test]
     fn retries_keep_to_their_budget(
         nodes in 1_u32..8,
@@ -65,7 +65,8 @@ fn no_retry_waits_longer_than_the_maximum() {
     }
 }
 
-/// Many messages fail again and again while nothing else goes out. Each gets its turn, at ten retries a second in all.
+/// Many messages fail again and again while nothing else goes out. Each gets its turn, at ten retries a
+/// second in all.
 #[test]
 fn retries_go_on_while_everything_fails() {
     const SECOND: u64 = 1_000_000_000;

@@ -8,8 +8,8 @@ pub fn find_cause<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> O
     std::iter::successors(Some(error), |&error| error.source()).find_map(|error| error.downcast_ref())
 }
 
-/// An error with all its causes, in one line. Many libraries repeat the cause in the error's own text: it is printed only
-/// once.
+/// An error with all its causes, in one line. Many libraries repeat the cause in the error's own text: it is
+/// printed only once.
 #[must_use]
 pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();

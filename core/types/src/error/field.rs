@@ -4,7 +4,8 @@ use serde::Serialize;
 
 use super::{Code, code};
 
-/// What is wrong with one field. The bad fields of a request are reported together, up to [`Self::MAX_LISTED`].
+/// What is wrong with one field. The bad fields of a request are reported together, up to
+/// [`Self::MAX_LISTED`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FieldError {
     /// JSON pointer (RFC 6901) of the field in the request's body.

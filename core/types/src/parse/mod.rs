@@ -1,5 +1,5 @@
-//! Reads text and single values, in all the forms in which editors, shells, Docker and Windows leave them. `hub_core::parse`
-//! adds numbers, durations, addresses and JSON.
+//! Reads text and single values, in all the forms in which editors, shells, Docker and Windows leave them.
+//! `hub_core::parse` adds numbers, durations, addresses and JSON.
 
 mod text;
 mod value;

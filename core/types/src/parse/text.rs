@@ -39,8 +39,8 @@ pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
     Ok(if text.contains('\r') && !text.contains('\n') { Cow::Owned(text.replace('\r', "\n")) } else { text })
 }
 
-/// The content of a file that holds one secret: without the line end, but otherwise unchanged. [`value`](super::value()) cleans
-/// it, and [`keys`](super::keys) needs both forms.
+/// The content of a file that holds one secret: without the line end, but otherwise unchanged.
+/// [`value`](super::value()) cleans it, and [`keys`](super::keys) needs both forms.
 ///
 /// # Errors
 /// It is in another encoding.

@@ -13,7 +13,8 @@ const QUOTES: [(char, char); 6] = [
     ('\u{201e}', '\u{201c}'),
 ];
 
-/// Invisible characters around a value: blanks, line ends, byte-order marks, and marks for the direction of text.
+/// Invisible characters around a value: blanks, line ends, byte-order marks, and marks for the direction of
+/// text.
 #[must_use]
 pub fn is_invisible(character: char) -> bool {
     character.is_whitespace()
@@ -31,8 +32,8 @@ pub fn value(text: &str) -> &str {
     inner.map_or(bare, |inner| inner.trim_matches(is_invisible))
 }
 
-/// The accepted forms of a key, the clean one first. The other is the unchanged text: earlier versions used it as the key, and
-/// signed tokens with it. Forms shorter than [`MIN_KEY_BYTES`] are left out.
+/// The accepted forms of a key, the clean one first. The other is the unchanged text: earlier versions used
+/// it as the key, and signed tokens with it. Forms shorter than [`MIN_KEY_BYTES`] are left out.
 #[must_use]
 pub fn keys(text: &str) -> Vec<&str> {
     let mut forms = vec![value(text), text];

@@ -1,4 +1,5 @@
-//! Shows JSON text with one member a line, and undoes that. Numbers, strings and the order of members stay as they were sent.
+//! Shows JSON text with one member a line, and undoes that. Numbers, strings and the order of members stay as
+//! they were sent.
 
 use crate::shell::is_unprintable;
 
@@ -41,8 +42,8 @@ pub fn pretty(json: &str) -> String {
     text
 }
 
-/// `json` without the spaces and line breaks between its parts: the hub counts them as content, which has a limit. It must be
-/// valid.
+/// `json` without the spaces and line breaks between its parts: the hub counts them as content, which has a
+/// limit. It must be valid.
 #[must_use]
 pub fn compact(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
@@ -57,7 +58,8 @@ pub fn compact(json: &str) -> String {
     text
 }
 
-/// Copies a string whose first quote has been read. Characters that a screen would not show become escapes of the same value.
+/// Copies a string whose first quote has been read. Characters that a screen would not show become escapes of
+/// the same value.
 fn copy_string(text: &mut String, chars: &mut impl Iterator<Item = char>) {
     text.push('"');
     while let Some(char) = chars.next() {

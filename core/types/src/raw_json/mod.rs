@@ -1,5 +1,5 @@
-//! Users' JSON as text. A [`serde_json::Value`] cannot hold all that the hub accepts: it rounds numbers, sorts members, and
-//! refuses `1e400`, half an emoji and deep nesting.
+//! Users' JSON as text. A [`serde_json::Value`] cannot hold all that the hub accepts: it rounds numbers,
+//! sorts members, and refuses `1e400`, half an emoji and deep nesting.
 
 mod format;
 mod response;

@@ -8,7 +8,8 @@ use serde_json::{Map, Value};
 
 use super::compact;
 
-/// A response as a tree, in which each content, metadata and reply is a string with its [`compact`] JSON text, unless it is null.
+/// A response as a tree, in which each content, metadata and reply is a string with its [`compact`] JSON
+/// text, unless it is null.
 ///
 /// # Errors
 /// The body is not JSON.
@@ -52,7 +53,8 @@ impl<'de> Visitor<'de> for Member<'_> {
             let value = if is_users_json(self.0, &name) {
                 map.next_value::<Option<&RawValue>>()?.map(|json| compact(json.get())).into()
             } else if matches!(name.as_str(), "headers" | "owners" | "subscriptions") {
-                // Headers have any name, owners those of settings, and the metadata of a subscription is a filter.
+                // Headers have any name, owners those of settings, and the metadata of a subscription is a
+                // filter.
                 map.next_value()?
             } else {
                 map.next_value_seed(Member(&name))?

@@ -8,8 +8,8 @@ use super::*;
 use crate::connections::Lifetimes;
 use crate::connector::GuardedConnector;
 
-/// Answers the first request on the first connection, and hangs up on the second one. After that, it either responds on a new
-/// connection with `response`, or is gone.
+/// Answers the first request on the first connection, and hangs up on the second one. After that, it either
+/// responds on a new connection with `response`, or is gone.
 async fn closing_server(response: Option<Vec<u8>>) -> (Uri, Arc<AtomicUsize>, JoinSet<()>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let uri = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();

@@ -44,7 +44,8 @@ impl Target {
         self.acceptor.accept(self.listener.accept().await.unwrap().0).await.unwrap()
     }
 
-    /// Replies with `frames` to the first request of the next connection, and ends its side of that connection.
+    /// Replies with `frames` to the first request of the next connection, and ends its side of that
+    /// connection.
     async fn reject(&self, frames: &[u8]) -> tokio_rustls::server::TlsStream<TcpStream> {
         let mut stream = self.accept().await;
         read_headers(&mut stream).await;
@@ -73,8 +74,8 @@ impl Target {
     }
 }
 
-/// Calls a target that rejects one connection with each of `replies`, and then works. Returns the result, whether the request
-/// counts as sent, and how often it was processed.
+/// Calls a target that rejects one connection with each of `replies`, and then works. Returns the result,
+/// whether the request counts as sent, and how often it was processed.
 async fn call_after(replies: &[Vec<u8>]) -> (Result<u16, TransportError>, bool, usize) {
     let target = Target::new().await;
     let processed = Arc::default();
@@ -121,7 +122,8 @@ async fn a_request_that_goaway_accepts_may_have_arrived() {
 
 #[tokio::test]
 async fn requests_that_queue_on_a_new_connection_survive_its_goaway() {
-    // A new connection opens 100 streams before it knows the target's limit. Further requests wait in its queue.
+    // A new connection opens 100 streams before it knows the target's limit. Further requests wait in its
+    // queue.
     const OPENED: usize = 100;
     const QUEUED: usize = 10;
     let target = Target::new().await;

@@ -1,4 +1,5 @@
-//! Waits until the machine knows the date. Without a battery, it starts in 1970, and learns the date a little later.
+//! Waits until the machine knows the date. Without a battery, it starts in 1970, and learns the date a little
+//! later.
 
 use std::time::Duration;
 
@@ -10,12 +11,13 @@ use super::{HubClock, implausible_clock};
 
 /// How often the clock is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The longest wait. A machine without a network may never learn the date, and its services need the hub all the same.
+/// The longest wait. A machine without a network may never learn the date, and its services need the hub all
+/// the same.
 pub const DATE_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// While this node `is_alone`, waits for a clock that can be right, and reports the reason to `report`. A message accepted
-/// earlier would expire too soon, because hub time jumps once the clock is set. A node with others does not wait: they may need
-/// it.
+/// While this node `is_alone`, waits for a clock that can be right, and reports the reason to `report`. A
+/// message accepted earlier would expire too soon, because hub time jumps once the clock is set. A node with
+/// others does not wait: they may need it.
 pub async fn wait_for_date(
     clock: &HubClock,
     node: NodeId,

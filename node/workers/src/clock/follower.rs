@@ -1,4 +1,5 @@
-//! Keeps hub time from falling behind the log: new timestamps must not be older than those of applied entries.
+//! Keeps hub time from falling behind the log: new timestamps must not be older than those of applied
+//! entries.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Hub time on a real node: it starts at the wall clock, advances with the boot-time clock, and is adjusted gradually towards
-//! the median of the nodes. A jump of the wall clock has no effect.
+//! Hub time on a real node: it starts at the wall clock, advances with the boot-time clock, and is adjusted
+//! gradually towards the median of the nodes. A jump of the wall clock has no effect.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -22,7 +22,8 @@ pub struct HubClock {
     write_lock: Mutex<()>,
     /// Whether this node has asked the others for their clocks.
     has_sampled: AtomicBool,
-    /// Set once this node has compared its clock with another node's or the database's, or has found that it is the only voter.
+    /// Set once this node has compared its clock with another node's or the database's, or has found that it
+    /// is the only voter.
     settled: SetOnce<()>,
     ahead: Mutex<CalendarOffset>,
     /// The newest time of a log, in milliseconds.
@@ -55,8 +56,8 @@ impl HubClock {
     pub fn new(machine: impl TimeSource) -> Self {
         let own = ClockSample::new(NodeId(0), machine.wall());
         let time = LeaderClock::start(&[own], Timestamp::EPOCH, machine.since_boot());
-        // The first comparison is believed: a clock that jumps later has to prove itself. A clock that cannot be right shows no
-        // date, so the first one that can be is believed instead.
+        // The first comparison is believed: a clock that jumps later has to prove itself. A clock that cannot
+        // be right shows no date, so the first one that can be is believed instead.
         let mut ahead = CalendarOffset::default();
         if own.wall >= Timestamp::EARLIEST_NOW {
             ahead.observe(own.wall, own.wall);
@@ -72,11 +73,12 @@ impl HubClock {
         }
     }
 
-    /// Restarts at the median of the samples, but not before `floor` (the newest time in the state) or the newest time of a log.
-    /// Once settled, it also never goes back before a time already returned; until then, a clock that was wrong at the start may
-    /// be set back.
+    /// Restarts at the median of the samples, but not before `floor` (the newest time in the state) or the
+    /// newest time of a log. Once settled, it also never goes back before a time already returned; until
+    /// then, a clock that was wrong at the start may be set back.
     pub fn reset(&self, samples: &[ClockSample], floor: Timestamp) -> Vec<SkewedClock> {
-        // A wall clock that no other confirms may have jumped. If a leader followed it, all nodes would, for good.
+        // A wall clock that no other confirms may have jumped. If a leader followed it, all nodes would, for
+        // good.
         if self.is_settled() && !LeaderClock::has_majority(samples) {
             self.advance_to(floor);
             return self.adjust(samples);
@@ -127,13 +129,15 @@ impl HubClock {
         self.settled.wait().await;
     }
 
-    /// Adjusts hub time towards the median of a round of samples. Returns the nodes whose clocks are too far off.
+    /// Adjusts hub time towards the median of a round of samples. Returns the nodes whose clocks are too far
+    /// off.
     pub fn adjust(&self, samples: &[ClockSample]) -> Vec<SkewedClock> {
         let _guard = self.write_lock.lock();
         let mut time = ClockState::clone(&self.time.load());
         let since_boot = self.source.since_boot();
-        // While no clock can be right, hub time goes on from the last time in the state. With the first one that can be, it
-        // catches up at once: the next start or leader would do that anyway, and cut short all deadlines set until then.
+        // While no clock can be right, hub time goes on from the last time in the state. With the first one
+        // that can be, it catches up at once: the next start or leader would do that anyway, and cut short
+        // all deadlines set until then.
         let date = plausible_date(&time.clock, samples, since_boot);
         if let Some(date) = date.filter(|_| !self.ahead.lock().is_measured()) {
             time.clock = time.clock.advanced_to(date, since_boot);
@@ -151,8 +155,8 @@ impl HubClock {
         }
     }
 
-    /// Advances to at least `time`, the cluster's time according to a log entry: all nodes must measure durations by the same
-    /// time, whatever their wall clocks show.
+    /// Advances to at least `time`, the cluster's time according to a log entry: all nodes must measure
+    /// durations by the same time, whatever their wall clocks show.
     pub fn advance_to(&self, time: Timestamp) {
         self.newest_log_time.fetch_max(time.as_millis(), Ordering::AcqRel);
         if self.time.load().clock.now(self.source.since_boot()) >= time {
@@ -169,8 +173,8 @@ impl HubClock {
         self.time.store(Arc::new(ClockState { clock, last_returned: before.last_returned }));
     }
 
-    /// How far this machine's wall clock is from the date on which the cluster agrees. Hub time is no measure for it: after a
-    /// bootstrap with a wrong clock, it stays ahead of the true date.
+    /// How far this machine's wall clock is from the date on which the cluster agrees. Hub time is no measure
+    /// for it: after a bootstrap with a wrong clock, it stays ahead of the true date.
     #[must_use]
     pub fn wall_offset(&self) -> Duration {
         let wall = self.source.wall();

@@ -1,5 +1,5 @@
-//! The clocks of a real node: the machine's, the hub time derived from them, the wait for a machine that does not know the date
-//! yet, and the worker that compares the clocks with those of the other nodes.
+//! The clocks of a real node: the machine's, the hub time derived from them, the wait for a machine that does
+//! not know the date yet, and the worker that compares the clocks with those of the other nodes.
 
 mod date;
 mod follower;

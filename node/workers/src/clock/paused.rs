@@ -1,4 +1,5 @@
-//! For tests: clocks that follow tokio's, so that all of them stand still and advance together while its time is paused.
+//! For tests: clocks that follow tokio's, so that all of them stand still and advance together while its time
+//! is paused.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -7,7 +8,8 @@ use hub_core::time::Timestamp;
 
 use super::{HubClock, SystemTimeSource, TimeSource};
 
-/// Shared, so that all clocks of a test agree. It lies before the moment at which any runtime has paused its time.
+/// Shared, so that all clocks of a test agree. It lies before the moment at which any runtime has paused its
+/// time.
 static BOOT: LazyLock<Instant> = LazyLock::new(|| SystemTimeSource.instant() - Duration::from_secs(3_600));
 
 struct TokioTimeSource;

@@ -163,8 +163,8 @@ mod tests {
         }
     }
 
-    /// Runs the sampler for a minute on a node whose wall clock is a day ahead of the date, and that reaches no other node.
-    /// Returns how far the wall clock is from the date then.
+    /// Runs the sampler for a minute on a node whose wall clock is a day ahead of the date, and that reaches
+    /// no other node. Returns how far the wall clock is from the date then.
     async fn wall_offset_without_peers(members: u64) -> Duration {
         let clock = Arc::new(HubClock::default());
         clock.settle(&[ClockSample::new(NodeId(2), clock.wall().minus(Duration::from_hours(24)))]);

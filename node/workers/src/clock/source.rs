@@ -14,8 +14,8 @@ pub trait TimeSource: Send + Sync + 'static {
     fn instant(&self) -> Instant;
 }
 
-/// Why this wall clock cannot be right, if it is plainly wrong: a machine without a battery starts in 1970, and learns the date
-/// a little later.
+/// Why this wall clock cannot be right, if it is plainly wrong: a machine without a battery starts in 1970,
+/// and learns the date a little later.
 #[must_use]
 pub fn implausible_clock(wall: Timestamp) -> Option<String> {
     (wall < Timestamp::EARLIEST_NOW).then(|| {

@@ -42,8 +42,8 @@ impl GroupHandles {
     pub fn get(&self, group: Group) -> Option<&GroupHandle> {
         self.iter().find(|handle| handle.group == group)
     }
-    /// Waits until the nodes store the messages and have lost their majority, so that no work can finish. With a database,
-    /// work can still finish, and this never returns.
+    /// Waits until the nodes store the messages and have lost their majority, so that no work can finish.
+    /// With a database, work can still finish, and this never returns.
     pub async fn wait_quorum_lost(&self) {
         let Some(messages) = &self.messages else { return std::future::pending().await };
         while !messages.admin.has_lost_majority() {

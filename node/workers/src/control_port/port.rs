@@ -131,7 +131,8 @@ impl ControlPort {
         }
     }
 
-    /// The node with the newest data: this one, or one of these other live nodes. The messages decide, since they change most.
+    /// The node with the newest data: this one, or one of these other live nodes. The messages decide, since
+    /// they change most.
     fn most_up_to_date(&self, live: &BTreeSet<NodeId>) -> NodeId {
         let me = self.parts.node;
         let own = self.parts.groups.iter().map(|handle| {

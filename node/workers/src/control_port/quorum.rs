@@ -25,8 +25,8 @@ pub fn check_stop(status: &ClusterStatus, node: NodeId) -> Option<QuorumCheck> {
     })
 }
 
-/// Whether a node can be removed for good: the cluster must be able to commit the removal, and to keep a majority after it.
-/// `None` if there is no such node.
+/// Whether a node can be removed for good: the cluster must be able to commit the removal, and to keep a
+/// majority after it. `None` if there is no such node.
 #[must_use]
 pub fn check_removal(status: &ClusterStatus, node: NodeId) -> Option<QuorumCheck> {
     check_groups(status, node, |VoterCounts { all, live, remaining }| {
@@ -36,12 +36,14 @@ pub fn check_removal(status: &ClusterStatus, node: NodeId) -> Option<QuorumCheck
     })
 }
 
-/// Whether the others refuse the node's certificate. It still answers on open connections, but an election may need new ones.
+/// Whether the others refuse the node's certificate. It still answers on open connections, but an election
+/// may need new ones.
 fn is_certificate_rejected(node: &NodeStatus) -> bool {
     node.live && node.troubles.iter().any(|trouble| trouble.check == Check::RAFT_CERTIFICATE)
 }
 
-/// The other live nodes that fail their check of this group. One that waits for a snapshot answers, but acks no new entry.
+/// The other live nodes that fail their check of this group. One that waits for a snapshot answers, but acks
+/// no new entry.
 fn unready_nodes(status: &ClusterStatus, group: Group, except: NodeId) -> BTreeSet<NodeId> {
     status
         .nodes

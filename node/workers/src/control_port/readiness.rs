@@ -54,7 +54,8 @@ pub struct ReadinessFacts {
     pub claimed: Option<String>,
     /// Why this node takes no traffic, if it is draining or stopping.
     pub draining: Option<&'static str>,
-    /// How far this machine's wall clock is from the date on which the cluster agrees; `None` until hub time has settled.
+    /// How far this machine's wall clock is from the date on which the cluster agrees; `None` until hub time
+    /// has settled.
     pub clock_offset: Option<Duration>,
     /// Set while the cluster is restored from a backup and has not been resumed.
     pub restore_hold: Option<RestoreHold>,
@@ -82,8 +83,8 @@ fn check(name: &'static str, (status, detail): (CheckStatus, String)) -> Check {
     Check { name, status, detail }
 }
 
-/// Why a node without a vote must not receive traffic: a rolling restart that waits for readiness must not get ahead of the
-/// data. The exception is a second node, which gets its vote only when a third one joins.
+/// Why a node without a vote must not receive traffic: a rolling restart that waits for readiness must not
+/// get ahead of the data. The exception is a second node, which gets its vote only when a third one joins.
 fn learner_check(facts: &GroupFacts) -> Option<(CheckStatus, String)> {
     let waits = !facts.is_voter && facts.status.voters.len() > 1;
     waits.then(|| (CheckStatus::Failing, "this node replicates the data, but does not vote yet".to_owned()))
@@ -135,9 +136,10 @@ fn no_quorum_detail(facts: &GroupFacts) -> String {
     )
 }
 
-/// The check of `control`. Without a majority, the registry is served as last known: degraded, but in service. That requires
-/// that the node knows something: it was a member when it stopped, and has waited for a leader since its start. If its
-/// peers have a leader, it goes on waiting: a rolling restart would stop the next node, and lose the quorum.
+/// The check of `control`. Without a majority, the registry is served as last known: degraded, but in
+/// service. That requires that the node knows something: it was a member when it stopped, and has waited for
+/// a leader since its start. If its peers have a leader, it goes on waiting: a rolling restart would stop the
+/// next node, and lose the quorum.
 fn control_check(facts: &GroupFacts, is_member: bool) -> (CheckStatus, String) {
     let behind = lag(&facts.status);
     let waited = facts.leaderless_for.is_some_and(|since| since >= FIRST_CONTACT_TIMEOUT);
@@ -189,7 +191,8 @@ fn replication_check(facts: &ReadinessFacts) -> Option<Check> {
     (!causes.is_empty()).then(|| check(Check::REPLICATION, (CheckStatus::Degraded, causes.join("; "))))
 }
 
-/// On a node whose replica has diverged. It keeps its traffic: if no majority agrees, that would take out all nodes.
+/// On a node whose replica has diverged. It keeps its traffic: if no majority agrees, that would take out all
+/// nodes.
 fn replicas_check(facts: &ReadinessFacts) -> Option<Check> {
     let groups = [("control", Some(&facts.control)), ("messages", facts.messages.as_ref())];
     let (group, Divergence { node, index, is_outvoted }) =

@@ -24,13 +24,13 @@ pub trait GroupAdmin: Send + Sync + 'static {
     /// Whether a leader has reached this node since its start, or it has led itself.
     fn has_had_leader_contact(&self) -> bool;
 
-    /// Hands leadership to `to`, or to the best other voter, from any node. Waits until it has moved, and returns the new
-    /// leader.
+    /// Hands leadership to `to`, or to the best other voter, from any node. Waits until it has moved, and
+    /// returns the new leader.
     async fn transfer(&self, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, ClusterError>;
 }
 
-/// Whether a node leads a group. `None` while no leader is known and it may still become the leader: it votes, another
-/// voter is live, and enough voters are live to elect a leader.
+/// Whether a node leads a group. `None` while no leader is known and it may still become the leader: it
+/// votes, another voter is live, and enough voters are live to elect a leader.
 pub(super) fn leads(status: &GroupStatus, node: NodeId, is_live: impl Fn(NodeId) -> bool) -> Option<bool> {
     if let Some(leader) = status.leader {
         return Some(leader == node);
@@ -45,8 +45,9 @@ fn successors(status: &GroupStatus, me: NodeId, can: impl Fn(NodeId) -> bool) ->
     status.voters.iter().copied().filter(|voter| *voter != me && can(*voter)).collect()
 }
 
-/// Makes sure that `me` does not lead the group, if another live voter can. Waits while no leader is known: a leader that
-/// briefly lost its majority may lead again, or another node may be elected. Returns whether `me` certainly does not lead.
+/// Makes sure that `me` does not lead the group, if another live voter can. Waits while no leader is known: a
+/// leader that briefly lost its majority may lead again, or another node may be elected. Returns whether `me`
+/// certainly does not lead.
 pub async fn transfer_leadership(
     name: &'static str,
     group: &dyn GroupAdmin,

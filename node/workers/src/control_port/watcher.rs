@@ -1,4 +1,5 @@
-//! A node's view of its groups: which node leads, since when there is no leader, and whether this node has caught up.
+//! A node's view of its groups: which node leads, since when there is no leader, and whether this node has
+//! caught up.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,7 +34,8 @@ pub struct LeaderView {
 pub struct GroupWatch {
     /// Its leadership, and notification of changes.
     pub view: watch::Receiver<LeaderView>,
-    /// Whether this node has caught up once since its start. It then holds everything that had been acknowledged before.
+    /// Whether this node has caught up once since its start. It then holds everything that had been
+    /// acknowledged before.
     pub caught_up: watch::Receiver<bool>,
 }
 

@@ -1,5 +1,5 @@
-//! Every background task of the process: what its failure means, how it is cancelled, and in which order a stopping node ends
-//! the tasks.
+//! Every background task of the process: what its failure means, how it is cancelled, and in which order a
+//! stopping node ends the tasks.
 
 mod kind;
 mod signal;

@@ -195,7 +195,8 @@ impl Tasks {
         self.0.failure.send_if_modified(|first| first.is_none().then(|| *first = Some(failure)).is_some());
     }
 
-    /// Ends a stage and waits for its tasks until `deadline`. The error names the tasks that are still running.
+    /// Ends a stage and waits for its tasks until `deadline`. The error names the tasks that are still
+    /// running.
     pub async fn stop(&self, stage: Stage, deadline: Instant) -> Result<(), Vec<&'static str>> {
         let Some(state) = self.0.stages.get(&stage) else { return Ok(()) };
         state.soft.cancel();

@@ -1,5 +1,5 @@
-//! The backlog and the dead letters of each service, as metrics of the whole cluster. Only the leader shows them, so that
-//! nothing is counted twice.
+//! The backlog and the dead letters of each service, as metrics of the whole cluster. Only the leader shows
+//! them, so that nothing is counted twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -102,7 +102,8 @@ impl BacklogGauges {
             idle.remove(service);
         }
 
-        // An autoscaler needs a zero for a service that has never had a message. This takes no label from a busy one.
+        // An autoscaler needs a zero for a service that has never had a message. This takes no label from a
+        // busy one.
         for service in idle.into_iter().take(MAX_LABELS) {
             counts
                 .entry(service.to_string())
@@ -148,7 +149,8 @@ struct Counts {
     is_unused: bool,
 }
 
-/// The counts by label. The one for all others is always there, so that the metrics exist as long as there is a leader.
+/// The counts by label. The one for all others is always there, so that the metrics exist as long as there is
+/// a leader.
 fn sum_by_label(
     labels: &Labels,
     backlogs: &[(ServiceName, Backlog)],

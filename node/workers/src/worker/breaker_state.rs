@@ -23,12 +23,14 @@ pub struct BreakerStateExporter {
     states: IntGaugeVec,
     labels: Labels,
     transitions: IntCounterVec,
-    /// The services with counters of their own. They keep them for good, because a counter must never start again.
+    /// The services with counters of their own. They keep them for good, because a counter must never start
+    /// again.
     counted: Labels,
     seen: Option<State>,
 }
 
-/// Exports the counters of the services that have a breaker. The others keep their counts, in case they are registered again.
+/// Exports the counters of the services that have a breaker. The others keep their counts, in case they are
+/// registered again.
 struct TransitionCollector {
     all: IntCounterVec,
     state: watch::Receiver<State>,

@@ -1,7 +1,8 @@
-//! What the drivers of sagas and schedules share. They run on the leader of `control`, with one task for each entry of a table.
+//! What the drivers of sagas and schedules share. They run on the leader of `control`, with one task for each
+//! entry of a table.
 //!
-//! A task works from the entry as it was when the task began, and ends with a proposal that changes it. Tasks are aborted at any
-//! point, so all their steps are idempotent.
+//! A task works from the entry as it was when the task began, and ends with a proposal that changes it. Tasks
+//! are aborted at any point, so all their steps are idempotent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -112,7 +113,8 @@ impl Ports {
         }
     }
 
-    /// Keeps one task for each entry of a table, and replaces it when the entry changes. Returns when the node ends.
+    /// Keeps one task for each entry of a table, and replaces it when the entry changes. Returns when the
+    /// node ends.
     pub(super) async fn for_each_entry<K, V, F>(
         &self,
         table: fn(&State) -> &OrdMap<K, Arc<V>>,

@@ -1,4 +1,5 @@
-//! For tests of the drivers: the real control machine and the real embedded store, with a clock that the test moves.
+//! For tests of the drivers: the real control machine and the real embedded store, with a clock that the test
+//! moves.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

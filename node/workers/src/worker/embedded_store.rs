@@ -1,4 +1,5 @@
-//! For tests: the real embedded store of a lone node, with a clock that the test moves, and faults in its log.
+//! For tests: the real embedded store of a lone node, with a clock that the test moves, and faults in its
+//! log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -1,4 +1,5 @@
-//! Logs the failures of steps that a worker tries again. Every election causes a few, so only those that last are warnings.
+//! Logs the failures of steps that a worker tries again. Every election causes a few, so only those that last
+//! are warnings.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,8 @@ const WARN_AFTER: Duration = Duration::from_secs(30);
 /// Time between two warnings about one step.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Logs a failure like `tracing::debug!`. If this call site keeps failing, it logs a warning instead, once in [`WARN_INTERVAL`].
+/// Logs a failure like `tracing::debug!`. If this call site keeps failing, it logs a warning instead, once in
+/// [`WARN_INTERVAL`].
 macro_rules! log_failure {
     ($($event:tt)+) => {{
         static FAILURES: $crate::worker::failure_log::Failures = $crate::worker::failure_log::Failures::new();

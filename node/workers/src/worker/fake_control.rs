@@ -1,4 +1,5 @@
-//! A control group of one for tests of workers: the real machine, applied at once, with a leader that the test sets.
+//! A control group of one for tests of workers: the real machine, applied at once, with a leader that the
+//! test sets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};

@@ -1,7 +1,7 @@
 //! For tests: a network in memory, between the real HTTP client and a test's servers.
 //!
-//! Paused time advances whenever all tasks wait. With real sockets, it would do so while a response is still in the kernel, and
-//! calls would time out at random.
+//! Paused time advances whenever all tasks wait. With real sockets, it would do so while a response is still
+//! in the kernel, and calls would time out at random.
 
 use std::collections::BTreeMap;
 use std::io;

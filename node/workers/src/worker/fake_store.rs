@@ -1,5 +1,5 @@
-//! For tests: the message store in memory, for what [the real one](super::embedded_store) cannot be made to do: a node that dies
-//! at a chosen step, a backlog or an age that the test sets, and prepared answers.
+//! For tests: the message store in memory, for what [the real one](super::embedded_store) cannot be made to
+//! do: a node that dies at a chosen step, a backlog or an age that the test sets, and prepared answers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::pending;
@@ -33,7 +33,8 @@ pub(super) struct FakeStore {
     /// How often each was replayed.
     pub(super) sent: Mutex<BTreeMap<MessageId, u32>>,
 
-    /// The backlog of [`stock`], the scheduled part of it, and how long it has been waiting. Other targets have none.
+    /// The backlog of [`stock`], the scheduled part of it, and how long it has been waiting. Other targets
+    /// have none.
     pub(super) depth: AtomicU64,
     pub(super) scheduled: AtomicU64,
     pub(super) waited: Mutex<Option<Duration>>,

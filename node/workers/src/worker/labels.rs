@@ -1,5 +1,5 @@
-//! Service names as labels of metrics. Their number is limited, so that many services cannot fill the memory of the node or of
-//! Prometheus.
+//! Service names as labels of metrics. Their number is limited, so that many services cannot fill the memory
+//! of the node or of Prometheus.
 
 use std::collections::HashSet;
 
@@ -42,7 +42,8 @@ impl Labels {
         self.labelled.lock().contains(service)
     }
 
-    /// Takes the label from services for which `keep` is false, so that others can have one. Returns these services.
+    /// Takes the label from services for which `keep` is false, so that others can have one. Returns these
+    /// services.
     pub fn retain(&self, keep: impl Fn(&ServiceName) -> bool) -> Vec<ServiceName> {
         let mut labelled = self.labelled.lock();
         labelled.extract_if(|service| !keep(service)).collect()

@@ -1,5 +1,5 @@
-//! Passes the control state on to tasks that only care about the cluster itself. Under load, the state changes thousands of
-//! times a second, and each change would wake all of them.
+//! Passes the control state on to tasks that only care about the cluster itself. Under load, the state
+//! changes thousands of times a second, and each change would wake all of them.
 
 use async_trait::async_trait;
 use hub_core::control::State;
@@ -15,7 +15,8 @@ pub struct StateRelay {
 }
 
 impl StateRelay {
-    /// Creates the relay and its receiver, which wakes only when the members, the formats or the restore hold change.
+    /// Creates the relay and its receiver, which wakes only when the members, the formats or the restore hold
+    /// change.
     #[must_use]
     pub fn new(mut from: Registry) -> (Self, Registry) {
         let (to, receiver) = watch::channel(from.borrow_and_update().clone());

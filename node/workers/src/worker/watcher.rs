@@ -1,7 +1,7 @@
 //! The watcher: tells callers and sagas that wait for a message when it has ended, or is a dead letter.
 //!
-//! The store reports the ends that this node writes or applies, so an ordinary reply waits for no timer. One task finds the
-//! others by polling for all waiters together.
+//! The store reports the ends that this node writes or applies, so an ordinary reply waits for no timer. One
+//! task finds the others by polling for all waiters together.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,7 +31,8 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a waiter waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Until {
-    /// The message has ended, or is a dead letter. This node may not have a new message yet, so a missing one has not ended.
+    /// The message has ended, or is a dead letter. This node may not have a new message yet, so a missing one
+    /// has not ended.
     Ended,
     /// The same, or this node does not have the message.
     EndedOrMissing,
@@ -133,8 +134,8 @@ impl Watcher {
         Waiter { watcher: self, key, ended: entry.ended.clone() }
     }
 
-    /// The messages to poll now, and the time until the next poll. Those that are nearly due come along, so that long waits share
-    /// their polls.
+    /// The messages to poll now, and the time until the next poll. Those that are nearly due come along, so
+    /// that long waits share their polls.
     fn take_due(&self) -> (Vec<WatchKey>, Duration) {
         let now = self.clock.instant();
         let mut due = Vec::new();

@@ -17,8 +17,8 @@ use crate::postgres::{row, text};
 
 pub(in crate::postgres) const FIND_EXISTING: &str = include_str!("../sql/find_existing.sql");
 
-/// The position of each known key, and the message that it was first used with. A key in its last minute does not count, because it
-/// could expire before the message that repeats it is written.
+/// The position of each known key, and the message that it was first used with. A key in its last minute does
+/// not count, because it could expire before the message that repeats it is written.
 pub(in crate::postgres) const FIND_KEYS: &str = "SELECT u.ordinal, k.message, k.fingerprint \
      FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS u(caller, key, ordinal) \
      JOIN idempotency k ON k.caller = ANY (ARRAY[u.caller]) AND k.key = ANY (ARRAY[u.key]) \

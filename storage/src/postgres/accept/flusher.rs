@@ -1,5 +1,5 @@
-//! The flushers. Each writes the waiting messages in one statement, answers the callers after the commit, and takes the next
-//! batch.
+//! The flushers. Each writes the waiting messages in one statement, answers the callers after the commit, and
+//! takes the next batch.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ use crate::postgres::{DeadLetterNotice, Outgoing, commands};
 
 /// The backoff before a statement is repeated.
 const RETRY_BACKOFF_MS: u64 = 50;
-/// How many times a statement is repeated at once: after a collision, with a partition that was missing, or without messages
-/// that the server cannot store.
+/// How many times a statement is repeated at once: after a collision, with a partition that was missing, or
+/// without messages that the server cannot store.
 const MAX_REPAIRS: u32 = 10;
 
 const MAKE_PARTITIONS: &str = "SELECT hub_make_partitions(hub_time($1), hub_time($2))";
@@ -59,7 +59,8 @@ async fn flush(inner: &Inner, units: Vec<WriteUnit>) {
     batch.respond(written, inner.options.backlog_retry_after);
 }
 
-/// Does what [`enforce_backlog_limits`] does, and refuses messages with an idempotency key that the server cannot even look up.
+/// Does what [`enforce_backlog_limits`] does, and refuses messages with an idempotency key that the server
+/// cannot even look up.
 async fn admit_rows(inner: &Inner, batch: &mut Batch, deadline: Instant) -> Result<(), PgError> {
     let Err(error) = enforce_backlog_limits(inner, batch, deadline).await else { return Ok(()) };
     if !error.is_data_exception() || !unstorable::reject_unstorable(inner, batch, &error, deadline).await? {
@@ -68,7 +69,8 @@ async fn admit_rows(inner: &Inner, batch: &mut Batch, deadline: Instant) -> Resu
     enforce_backlog_limits(inner, batch, deadline).await
 }
 
-/// Decides which rows have to be refused because their targets are full. Reads the counters only for targets near a limit.
+/// Decides which rows have to be refused because their targets are full. Reads the counters only for targets
+/// near a limit.
 async fn enforce_backlog_limits(inner: &Inner, batch: &mut Batch, deadline: Instant) -> Result<(), PgError> {
     let limits = &*inner.options.backlog.get();
     let scheduled_limit = inner.options.scheduled_limit.get();
@@ -127,7 +129,8 @@ fn message_bytes(message: &NewMessage) -> i64 {
     i64::try_from(message.bytes()).unwrap_or(i64::MAX)
 }
 
-/// Reserves a slot, or room in the broker, for each message that can start at once. The others get their place in the fair queue.
+/// Reserves a slot, or room in the broker, for each message that can start at once. The others get their
+/// place in the fair queue.
 fn reserve(inner: &Inner, batch: &mut Batch, now: Timestamp) {
     let ports = &inner.ports;
     let due_at = inner.loads.database_time(now);
@@ -197,7 +200,8 @@ async fn write(inner: &Inner, batch: &mut Batch, deadline: Instant) -> Result<()
     }
 }
 
-/// Removes what made the server refuse the rows, so that they can be written at once; `None` if only time can help.
+/// Removes what made the server refuse the rows, so that they can be written at once; `None` if only time can
+/// help.
 async fn repair(
     inner: &Inner,
     batch: &mut Batch,
@@ -222,7 +226,8 @@ fn reject_queued(inner: &Inner, fault: &PgError) {
     }
 }
 
-/// Tries once. With `repeated`, an earlier try may have been committed, so a message found under a claim of this node is its own.
+/// Tries once. With `repeated`, an earlier try may have been committed, so a message found under a claim of
+/// this node is its own.
 async fn try_write(
     inner: &Inner,
     batch: &mut Batch,
@@ -313,7 +318,8 @@ fn uuid_millis(id: Uuid) -> Option<i64> {
     i64::try_from(id.as_u128() >> 80).ok()
 }
 
-/// Frees the slots of messages that were not written. If the outcome is unknown, their claims are released as soon as possible.
+/// Frees the slots of messages that were not written. If the outcome is unknown, their claims are released as
+/// soon as possible.
 fn abandon(inner: &Inner, batch: &mut Batch, started: Timestamp, unknown: bool) {
     let mut unused = Vec::new();
     for row in &mut batch.rows {
@@ -340,8 +346,8 @@ fn release_reservation(inner: &Inner, row: &mut PendingRow) {
     }
 }
 
-/// The claim that was written with `row`. Its lease is counted from before the write, so this node never takes it for longer than
-/// the database does.
+/// The claim that was written with `row`. Its lease is counted from before the write, so this node never
+/// takes it for longer than the database does.
 fn inserted_claim(inner: &Inner, row: &PendingRow, started: Timestamp, lease: Duration) -> Claim {
     Claim {
         message: row.message.id,

@@ -24,7 +24,8 @@ use queue::{AcceptResult, MAX_FLUSH_BYTES, MAX_FLUSH_ROWS, Ticket, WriteUnit};
 const MAX_UNIT_ROWS: usize = MAX_FLUSH_ROWS;
 /// An answer that takes longer may never come.
 const SLOW_WRITE_THRESHOLD: Duration = Duration::from_millis(500);
-/// How long to wait for an answer once writes are known to hang. If the cause is a locked table, the answer comes soon.
+/// How long to wait for an answer once writes are known to hang. If the cause is a locked table, the answer
+/// comes soon.
 const BLOCKED_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type ResponseReceiver = oneshot::Receiver<Result<Vec<AcceptResult>, StoreError>>;

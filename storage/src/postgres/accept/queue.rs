@@ -16,8 +16,8 @@ pub(super) const MAX_FLUSH_BYTES: usize = 2 << 20;
 /// Maximum number of rows and bytes waiting.
 const MAX_QUEUED_ROWS: usize = 50_000;
 const MAX_QUEUED_BYTES: usize = 256 << 20;
-/// While one flush is in progress, another begins only when this many rows are waiting, because a few large statements have a
-/// much higher throughput than many small ones.
+/// While one flush is in progress, another begins only when this many rows are waiting, because a few large
+/// statements have a much higher throughput than many small ones.
 const CONCURRENT_FLUSH_MIN_ROWS: usize = MAX_FLUSH_ROWS / 2;
 /// Another flush also begins when the current one has taken this long.
 const MAX_LINGER: Duration = Duration::from_millis(20);
@@ -144,7 +144,8 @@ impl WriteQueue {
 enum FlusherAction {
     /// Write these units. `more`: others are waiting.
     Write { units: Vec<WriteUnit>, more: bool },
-    /// Let more units accumulate during the current flush. `flushes_started`: the number of flushes started so far.
+    /// Let more units accumulate during the current flush. `flushes_started`: the number of flushes started
+    /// so far.
     Linger { flushes_started: u64 },
     /// Wait for the first unit.
     Sleep,

@@ -1,5 +1,5 @@
-//! Finds the messages that the server cannot store, so that it can store the others. A database that is not in UTF8, for example,
-//! lacks characters.
+//! Finds the messages that the server cannot store, so that it can store the others. A database that is not
+//! in UTF8, for example, lacks characters.
 
 use std::collections::HashSet;
 use std::time::Instant;
@@ -42,8 +42,8 @@ pub(super) async fn reject_unstorable(
     Ok(!unstorable.is_empty())
 }
 
-/// Writes ever smaller parts of the rows, which cannot be written together, and undoes that each time. Returns the ids of those
-/// that cannot be written alone either.
+/// Writes ever smaller parts of the rows, which cannot be written together, and undoes that each time.
+/// Returns the ids of those that cannot be written alone either.
 async fn bisect(
     connection: &mut PgConnection,
     rows: &[&PendingRow],

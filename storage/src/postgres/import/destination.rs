@@ -76,7 +76,8 @@ pub(super) fn cluster_text(cluster: u128) -> String {
     format!("{cluster:032x}")
 }
 
-/// Determines the state of the database. A database of an earlier version may lack the table of copies, or all tables.
+/// Determines the state of the database. A database of an earlier version may lack the table of copies, or
+/// all tables.
 pub(super) async fn inspect(
     connection: &mut PgConnection,
     origin: Origin,

@@ -1,5 +1,5 @@
-//! Receives a copy of an embedded store. Each batch is written in one transaction with its progress. No hub uses the database
-//! until the copy is finished.
+//! Receives a copy of an embedded store. Each batch is written in one transaction with its progress. No hub
+//! uses the database until the copy is finished.
 
 mod destination;
 mod statements;
@@ -34,7 +34,8 @@ const COUNT_HUB_SESSIONS: &str = "SELECT count(*) FROM pg_stat_activity WHERE da
      AND pid <> pg_backend_pid() AND application_name = 'message-hub'";
 const BEGIN_COPY: &str = "INSERT INTO store_copy (cluster, node, entry) VALUES ($1, $2, $3)";
 const NOW: &str = "SELECT hub_millis(hub_now())";
-/// Held until this session ends, so it is not for a shared one. There, the recorded progress stops one of two copies.
+/// Held until this session ends, so it is not for a shared one. There, the recorded progress stops one of two
+/// copies.
 const TRY_LOCK: &str = "SELECT pg_try_advisory_lock(4854, 3)";
 const HAS_ONLY_COPIED_ROWS: &str = "SELECT count(*) = (SELECT messages FROM store_copy) FROM messages";
 const FINISH_COPY: &str = "UPDATE store_copy SET finished_at = coalesce(finished_at, hub_now()) \
@@ -102,8 +103,8 @@ impl Import {
         Ok(state)
     }
 
-    /// Migrates the database and begins a copy, or resumes it. With `start_over`, the data of an unfinished copy is deleted
-    /// first.
+    /// Migrates the database and begins a copy, or resumes it. With `start_over`, the data of an unfinished
+    /// copy is deleted first.
     ///
     /// # Errors
     /// The database cannot be used, holds other data, or is in use by hubs.
@@ -159,7 +160,8 @@ impl Import {
             other => return Err(ImportError::Refused(other)),
         };
         execute_command(&mut connection, during, deadline, "COMMIT").await?;
-        // A hub that connected earlier does not know of this copy. One that connects from now on will find it.
+        // A hub that connected earlier does not know of this copy. One that connects from now on will find
+        // it.
         if state == DestinationState::Empty
             && let Err(error) = ensure_no_hubs(&mut connection, deadline).await
         {

@@ -1,5 +1,5 @@
-//! The statements that insert the rows of a copy. The times that the database compares with its own clock are converted to that
-//! clock, as in `insert.sql`.
+//! The statements that insert the rows of a copy. The times that the database compares with its own clock are
+//! converted to that clock, as in `insert.sql`.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;

@@ -1,7 +1,8 @@
 //! Shares a database with the versions up to 0.5, which do not use the table `message_hub_migrations`.
 //!
-//! They record the first nine migrations in the table of sqlx, and refuse a database with any other row in it. They apply the
-//! next seven without a record, so only the catalogue shows those. A new migration needs nothing here.
+//! They record the first nine migrations in the table of sqlx, and refuse a database with any other row in
+//! it. They apply the next seven without a record, so only the catalogue shows those. A new migration needs
+//! nothing here.
 
 use sha2::{Digest as _, Sha384};
 use sqlx::{Executor as _, PgConnection};

@@ -1,7 +1,7 @@
 //! Finds the migrations that a database lacks, and applies them while other nodes use it.
 //!
-//! Each migration is committed together with its record, so after a crash the next start goes on from there. Each has a
-//! transaction of its own, because running nodes lock the tables in any order.
+//! Each migration is committed together with its record, so after a crash the next start goes on from there.
+//! Each has a transaction of its own, because running nodes lock the tables in any order.
 
 use std::time::Duration;
 
@@ -22,15 +22,16 @@ const SELECT_RECORDS: &str =
 const INSERT_RECORD: &str =
     "INSERT INTO message_hub_migrations (number, name, min_version) VALUES ($1, $2, $3)";
 
-/// One node migrates at a time. The lock ends with the transaction, because a pooler may hand the session to another client.
+/// One node migrates at a time. The lock ends with the transaction, because a pooler may hand the session to
+/// another client.
 const LOCK: &str = "SELECT pg_advisory_xact_lock(4854, 1)";
 /// While a migration waits for a table, all writers wait behind it. Autovacuum gives way after a second.
 const SET_LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '1200ms'";
 const MAX_LOCK_RETRIES: u32 = 3;
 const LOCK_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Makes new objects go into the schema of the hub's tables, and returns whether this user has the rights of their owner.
-/// Returns no row before the first migration.
+/// Makes new objects go into the schema of the hub's tables, and returns whether this user has the rights of
+/// their owner. Returns no row before the first migration.
 const USE_SCHEMA_OF_TABLES: &str = "SELECT pg_has_role(relowner, 'USAGE'), \
       set_config('search_path', relnamespace::regnamespace::text || ', ' || current_setting('search_path'), true) \
      FROM pg_class WHERE oid = to_regclass('messages') AND to_regproc('hub_id_at') IS NOT NULL";
@@ -55,7 +56,8 @@ pub(in crate::postgres) async fn apply_pending(connection: &mut PgConnection) ->
     for migration in migrations {
         match apply(connection, migration).await.map_err(add_hint) {
             Ok(has_run) => applied += usize::from(has_run),
-            // The schema is complete, so a read-only server or a user without the owner's rights can still work with it.
+            // The schema is complete, so a read-only server or a user without the owner's rights can still
+            // work with it.
             Err(error) if pending == 0 && !matches!(error, SetupError::Incompatible(_)) => {
                 tracing::warn!(%error, "the tables are up to date, but their migrations could not be recorded");
                 break;
@@ -96,7 +98,8 @@ async fn find_unrecorded(connection: &mut PgConnection) -> Result<Unrecorded, Se
     Ok(Unrecorded { migrations, pending })
 }
 
-/// Returns the numbers of the recorded migrations; `None` without their table. Fails if one needs a newer version.
+/// Returns the numbers of the recorded migrations; `None` without their table. Fails if one needs a newer
+/// version.
 async fn read_records(connection: &mut PgConnection) -> Result<Option<Vec<i64>>, SetupError> {
     if !sqlx::query_scalar(HAS_TABLE).fetch_one(&mut *connection).await.map_err(setup_error)? {
         return Ok(None);

@@ -87,7 +87,8 @@ pub(in crate::postgres) fn bind(query: PgQuery, rows: &[AttemptRow<'_>]) -> PgQu
         .bind(array(rows, |row| row.response.as_deref()))
 }
 
-/// The select list for [`read`], from `attempts t`: one array `attempt_*` for each column, oldest attempt first.
+/// The select list for [`read`], from `attempts t`: one array `attempt_*` for each column, oldest attempt
+/// first.
 pub(in crate::postgres) fn select_list() -> String {
     let columns = [("number", ColumnType::Int4)].iter().chain(COLUMNS.0);
     join(columns.map(|(name, kind)| {

@@ -1,7 +1,8 @@
 //! The columns of `messages` that hold what a sender sent. They do not change after the insert.
 //!
-//! To add one, write its migration and add it to [`COLUMNS`], [`MessageRow`] and [`bind`]. The statements that accept, import,
-//! claim and read messages then include it, and the compiler points to the conversions that lack it.
+//! To add one, write its migration and add it to [`COLUMNS`], [`MessageRow`] and [`bind`]. The statements
+//! that accept, import, claim and read messages then include it, and the compiler points to the conversions
+//! that lack it.
 
 use std::borrow::Cow;
 
@@ -58,7 +59,8 @@ pub(in crate::postgres) struct MessageRow<'a> {
 }
 
 impl MessageRow<'_> {
-    /// Whether `jsonb` may reject the metadata. The statement then converts it with `hub_jsonb`, which is slower.
+    /// Whether `jsonb` may reject the metadata. The statement then converts it with `hub_jsonb`, which is
+    /// slower.
     pub(in crate::postgres) fn may_have_invalid_jsonb(&self) -> bool {
         self.metadata_text.is_some_and(text::may_be_invalid_jsonb)
     }

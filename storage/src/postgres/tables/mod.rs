@@ -1,8 +1,8 @@
 //! The column lists and row mappers of the tables that several statements write or read.
 //!
-//! A statement writes many rows at once: it takes one array for each column, and `unnest`s them. Its own parameters come first,
-//! and the arrays of these lists follow, so a new column changes no `$n` in the SQL. `format!` puts the lists into the SQL
-//! files, once for each process. Results are read by column name.
+//! A statement writes many rows at once: it takes one array for each column, and `unnest`s them. Its own
+//! parameters come first, and the arrays of these lists follow, so a new column changes no `$n` in the SQL.
+//! `format!` puts the lists into the SQL files, once for each process. Results are read by column name.
 
 pub(super) mod attempts;
 pub(super) mod held;

@@ -1,5 +1,5 @@
-//! Reads batches from an application's queue, and acks them. It never requeues a message, which a quorum queue would count towards
-//! its delivery limit.
+//! Reads batches from an application's queue, and acks them. It never requeues a message, which a quorum
+//! queue would count towards its delivery limit.
 
 use futures::stream::{Fuse, TryReadyChunksError};
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -14,7 +14,8 @@ use crate::rabbitmq::connection::with_timeout;
 /// A consumer of one queue.
 pub struct Consumer {
     pub(super) channel: Channel,
-    /// Fused, because the library reports the end only once, and that may be behind the last message of a batch.
+    /// Fused, because the library reports the end only once, and that may be behind the last message of a
+    /// batch.
     pub(super) deliveries: Fuse<lapin::Consumer>,
     pub(super) queue: ShortText,
     /// Why the channel has closed, until the messages that arrived before are returned.
@@ -27,8 +28,8 @@ impl Consumer {
         self.channel.status().connected()
     }
 
-    /// Waits for a message, and returns up to `max` that have arrived; `None` once the consumer is cancelled. After the channel
-    /// has closed, it returns all buffered messages before it fails.
+    /// Waits for a message, and returns up to `max` that have arrived; `None` once the consumer is cancelled.
+    /// After the channel has closed, it returns all buffered messages before it fails.
     pub async fn next_batch(&mut self, max: usize) -> Result<Option<Vec<Delivery>>, Error> {
         let failed = Error::during("consume a queue");
         if let Some(failure) = self.failure.take() {
@@ -49,8 +50,8 @@ impl Consumer {
         Ok(Some(batch.into_iter().map(Delivery).collect()))
     }
 
-    /// Asks the broker to deliver no more, unless the channel has closed. What has arrived can still be read and acked. The future
-    /// does not borrow the consumer, so it can run beside `next_batch`.
+    /// Asks the broker to deliver no more, unless the channel has closed. What has arrived can still be read
+    /// and acked. The future does not borrow the consumer, so it can run beside `next_batch`.
     pub fn cancel(&self) -> impl Future<Output = Result<(), Error>> + use<> {
         let (channel, tag) = (self.channel.clone(), self.deliveries.get_ref().tag());
 

@@ -1,7 +1,8 @@
-//! Percent-encodes the ids, routing keys and header names that are not UTF-8, before the client library reads them.
+//! Percent-encodes the ids, routing keys and header names that are not UTF-8, before the client library reads
+//! them.
 //!
-//! RabbitMQ passes on any bytes in a short string, such as a binary UUID. The library would close the connection, so the message
-//! would block its queue until a delivery limit drops it.
+//! RabbitMQ passes on any bytes in a short string, such as a binary UUID. The library would close the
+//! connection, so the message would block its queue until a delivery limit drops it.
 
 use std::io;
 
@@ -188,8 +189,8 @@ mod tests {
         [&u32::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat()
     }
 
-    /// The frames of a delivery that has this text as its routing key, its id and a nested header's name. Its body and that
-    /// header's value are binary.
+    /// The frames of a delivery that has this text as its routing key, its id and a nested header's name. Its
+    /// body and that header's value are binary.
     fn delivery(text: &[u8]) -> Vec<u8> {
         let text = [&[u8::try_from(text.len()).unwrap()], text].concat();
         let nested = sized(&[text.as_slice(), b"S", &sized(b"\xff")].concat());

@@ -97,8 +97,8 @@ impl Delivery {
         }
     }
 
-    /// A copy for an error queue, with the reason in the header `hub-error`. It has no `expiration`, which would delete it there,
-    /// and no `user_id`, which the broker takes only from that user.
+    /// A copy for an error queue, with the reason in the header `hub-error`. It has no `expiration`, which
+    /// would delete it there, and no `user_id`, which the broker takes only from that user.
     pub fn to_error(&self, queue: &ShortText, reason: &str) -> Publication {
         let old = &self.0.properties;
         let mut headers = old.headers().as_ref().map(|headers| headers.inner().clone()).unwrap_or_default();

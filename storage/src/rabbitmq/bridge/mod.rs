@@ -1,4 +1,5 @@
-//! The queues and exchanges of applications, for `message-hub bridge`. They have nothing to do with the hub's own queues.
+//! The queues and exchanges of applications, for `message-hub bridge`. They have nothing to do with the hub's
+//! own queues.
 
 mod consumer;
 mod escape;

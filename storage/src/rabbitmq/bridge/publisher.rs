@@ -29,10 +29,11 @@ impl Publisher {
         self.0.status().connected()
     }
 
-    /// Publishes messages in any order, and returns the result of each. Those with the same id count as returned if one is. After an
-    /// error, any of them may have arrived.
+    /// Publishes messages in any order, and returns the result of each. Those with the same id count as
+    /// returned if one is. After an error, any of them may have arrived.
     ///
-    /// There is no timeout: a broker in alarm takes the messages later, so a repeat would double them. Heartbeats find a dead one.
+    /// There is no timeout: a broker in alarm takes the messages later, so a repeat would double them.
+    /// Heartbeats find a dead one.
     pub async fn publish(
         &mut self,
         publications: &[Publication],

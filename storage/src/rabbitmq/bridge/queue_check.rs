@@ -1,14 +1,16 @@
-//! Finds out whether a queue would lose messages when its consumer restarts. Pure: the session sends the declarations.
+//! Finds out whether a queue would lose messages when its consumer restarts. Pure: the session sends the
+//! declarations.
 //!
-//! AMQP has no request for a queue's settings. But RabbitMQ refuses a declaration that differs from the existing queue, and names
-//! the first difference. So each declaration adopts what the last refusal has revealed. If a long queue name leaves no room for the
-//! value in the refusal, the declarations try the usual values in turn.
+//! AMQP has no request for a queue's settings. But RabbitMQ refuses a declaration that differs from the
+//! existing queue, and names the first difference. So each declaration adopts what the last refusal has
+//! revealed. If a long queue name leaves no room for the value in the refusal, the declarations try the usual
+//! values in turn.
 
 use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable};
 
-/// Each declaration has an invalid value for this argument, so that none recreates a queue that was just deleted. RabbitMQ compares
-/// it after the settings that matter here.
+/// Each declaration has an invalid value for this argument, so that none recreates a queue that was just
+/// deleted. RabbitMQ compares it after the settings that matter here.
 const INVALID_ARGUMENT: &str = "x-queue-leader-locator";
 const QUEUE_TYPE: &str = "x-queue-type";
 const DELIVERY_LIMIT: &str = "x-delivery-limit";
@@ -56,7 +58,8 @@ impl QueueCheck {
         Self { options: QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() }, arguments }
     }
 
-    /// Takes the text with which the broker has refused the declaration. Returns `None` if another declaration is needed.
+    /// Takes the text with which the broker has refused the declaration. Returns `None` if another
+    /// declaration is needed.
     pub(super) fn record_refusal(&mut self, refusal: &str) -> Option<QueueVerdict> {
         let lossy = |reason| Some(QueueVerdict::Lossy(reason));
         let unknown = || Some(QueueVerdict::Unknown(refusal.to_owned()));

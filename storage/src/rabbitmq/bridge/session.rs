@@ -17,7 +17,8 @@ use crate::rabbitmq::connection::{self, channel, with_timeout};
 use crate::rabbitmq::error::chain;
 use crate::rabbitmq::options::parse_uri;
 
-/// Up to this length of a queue's and its virtual host's names together, RabbitMQ does not truncate the error for a missing queue.
+/// Up to this length of a queue's and its virtual host's names together, RabbitMQ does not truncate the error
+/// for a missing queue.
 const MAX_QUOTED_BYTES: usize = 200;
 
 /// Where the broker is.
@@ -43,9 +44,11 @@ impl Endpoint {
         opened.map(Session)
     }
 
-    /// Checks whether an existing queue would lose messages. Changes nothing, but the broker logs each refused declaration.
+    /// Checks whether an existing queue would lose messages. Changes nothing, but the broker logs each
+    /// refused declaration.
     ///
-    /// It has a connection of its own, which RabbitMQ closes with an internal error if a refusal quotes a long non-ASCII name.
+    /// It has a connection of its own, which RabbitMQ closes with an internal error if a refusal quotes a
+    /// long non-ASCII name.
     pub async fn check_queue(&self, queue: &ShortText) -> Result<QueueVerdict, Error> {
         let check = async {
             let session = self.connect("message-hub bridge: queue check".to_owned()).await?;
@@ -65,15 +68,16 @@ impl Endpoint {
         }
     }
 
-    /// Whether to ask [`Self::is_locked`] before [`Session::try_lock`]. RabbitMQ's refusal of a lock is long, and closes the
-    /// connection with an internal error if it quotes a non-ASCII name. With very long names, so does the error for a free lock.
+    /// Whether to ask [`Self::is_locked`] before [`Session::try_lock`]. RabbitMQ's refusal of a lock is long,
+    /// and closes the connection with an internal error if it quotes a non-ASCII name. With very long names,
+    /// so does the error for a free lock.
     pub fn needs_lock_check(&self, name: &ShortText) -> Result<bool, Error> {
         let quoted = parse_uri(&self.url)?.vhost + name.as_str();
         Ok(!quoted.is_ascii() && quoted.len() <= MAX_QUOTED_BYTES)
     }
 
-    /// Whether somebody has a lock. Asks on a connection of its own, and does not take the lock: the broker would release it
-    /// only some time after that connection has closed.
+    /// Whether somebody has a lock. Asks on a connection of its own, and does not take the lock: the broker
+    /// would release it only some time after that connection has closed.
     pub async fn is_locked(&self, name: &ShortText) -> Result<bool, Error> {
         let session = self.connect("message-hub bridge: lock check".to_owned()).await?;
         let found = session.consumer_count(name).await;
@@ -135,7 +139,8 @@ impl Session {
         }
     }
 
-    /// Takes a lock that ends with this connection, by declaring an exclusive queue. Returns `false` if another has it.
+    /// Takes a lock that ends with this connection, by declaring an exclusive queue. Returns `false` if
+    /// another has it.
     pub async fn try_lock(&self, name: &ShortText) -> Result<bool, Error> {
         let exclusive = QueueDeclareOptions { exclusive: true, ..QueueDeclareOptions::default() };
         match self.declare(name, exclusive, FieldTable::default()).await {

@@ -1,4 +1,5 @@
-//! Acks of consumers. Unlike a settlement, an ack needs no claim: the work is done, whoever holds the message now.
+//! Acks of consumers. Unlike a settlement, an ack needs no claim: the work is done, whoever holds the message
+//! now.
 
 use hub_core::delivery::Ack;
 use hub_core::message::{Status, Transition};

@@ -28,7 +28,8 @@ use crate::sqlite::table::messages::RowUpdate;
 use crate::sqlite::table::retention::Retention;
 use crate::sqlite::write_connection::WriteConnection;
 
-/// Decreases a counter. A counter that is too low is a bug, but it must not wrap around and refuse everything.
+/// Decreases a counter. A counter that is too low is a bug, but it must not wrap around and refuse
+/// everything.
 pub(super) fn decrease(counter: &mut u64, by: u64) {
     debug_assert!(*counter >= by, "a counter would fall below zero");
     *counter = counter.saturating_sub(by);
@@ -126,7 +127,8 @@ impl Applier<'_> {
         self.machine.scanner(self.connection, self.set)
     }
 
-    /// The status of a message in the set; `None` if it does not exist, or if it is not open and was not loaded whole.
+    /// The status of a message in the set; `None` if it does not exist, or if it is not open and was not
+    /// loaded whole.
     pub(super) fn status(&self, id: MessageId) -> Option<Status> {
         let cached = self.set.get(id)?;
         cached
@@ -249,8 +251,9 @@ impl Applier<'_> {
         true
     }
 
-    /// Removes a claim whose lease has expired. Its owner may have died during the attempt, so it is unknown whether the
-    /// target got the message. A consumer's lease counts as a retry, because the message may be what kills the consumer.
+    /// Removes a claim whose lease has expired. Its owner may have died during the attempt, so it is unknown
+    /// whether the target got the message. A consumer's lease counts as a retry, because the message may be
+    /// what kills the consumer.
     pub(super) fn expire_lease(&mut self, id: MessageId) {
         let Some(delivery) = self.set.delivery(id) else {
             return;
@@ -276,8 +279,9 @@ impl Applier<'_> {
 
 /// How long the first ready message of a target has been waiting, for the age limit of backlogs.
 ///
-/// The answer is one index lookup for each priority. It is not looked up for every message: a lower bound is enough until it
-/// reaches the age limit. The decision depends only on the messages, so every node decides the same, whatever it has cached.
+/// The answer is one index lookup for each priority. It is not looked up for every message: a lower bound is
+/// enough until it reaches the age limit. The decision depends only on the messages, so every node decides
+/// the same, whatever it has cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::sqlite) struct FirstDueBound {
     /// No waiting message became due before this.

@@ -7,7 +7,8 @@ use crate::sqlite::error::DbError;
 use crate::sqlite::table::attempts;
 
 impl Applier<'_> {
-    /// Adds the subscribers that the entry has named to their publications' records. A backfill names hundreds in each entry.
+    /// Adds the subscribers that the entry has named to their publications' records. A backfill names
+    /// hundreds in each entry.
     pub(super) async fn write_recorded_copies(&mut self) -> Result<(), DbError> {
         let copies = std::mem::take(&mut self.recorded_copies);
         if copies.is_empty() {

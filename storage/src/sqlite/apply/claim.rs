@@ -124,7 +124,8 @@ impl Applier<'_> {
         granted
     }
 
-    /// Does not signal a target whose due messages are all claimed by now. The dispatcher would spend an entry on finding nothing.
+    /// Does not signal a target whose due messages are all claimed by now. The dispatcher would spend an
+    /// entry on finding nothing.
     async fn retract_due(&mut self, target: &ServiceName) -> Result<(), DbError> {
         if !self.effects.due.contains(target) {
             return Ok(());
@@ -231,7 +232,8 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Claims one message. If no attempt may start any more, ends the message instead, as far as `end_budget` allows.
+    /// Claims one message. If no attempt may start any more, ends the message instead, as far as `end_budget`
+    /// allows.
     fn claim_one(&mut self, id: MessageId, lease: Lease, end_budget: &mut usize) -> Option<GrantedClaim> {
         let delivery = self.set.delivery(id)?;
         if delivery.expires_at.is_some_and(|expires| expires <= lease.claimed_at) {

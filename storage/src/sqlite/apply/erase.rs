@@ -1,4 +1,5 @@
-//! Erases the content of messages and sagas. SQLite leaves the old bytes in unused space, until the file is compacted.
+//! Erases the content of messages and sagas. SQLite leaves the old bytes in unused space, until the file is
+//! compacted.
 
 use hub_core::message::Status;
 use hub_core::port::Erasure;

@@ -1,6 +1,7 @@
 //! Hashes the effects of each entry, for the [replicas' hash](hub_core::replica).
 //!
-//! Only what is the same on every node may count: not what is cached or written when, and nothing that a local repair corrects.
+//! Only what is the same on every node may count: not what is cached or written when, and nothing that a
+//! local repair corrects.
 
 use hub_core::hash::StableHash;
 use hub_core::id::MessageId;

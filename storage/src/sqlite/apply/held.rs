@@ -26,7 +26,8 @@ const PRUNE_ARCHIVE: &str = "DELETE FROM archive WHERE id IN (SELECT a.id FROM a
      WHERE a.ended_at < ?1 ORDER BY a.ended_at, a.id LIMIT +?2)";
 
 impl Applier<'_> {
-    /// Releases or drops held messages. Returns the status of each afterwards; `None` if there is no such message.
+    /// Releases or drops held messages. Returns the status of each afterwards; `None` if there is no such
+    /// message.
     pub(super) async fn end_holds(
         &mut self,
         decisions: Vec<HoldDecision>,
@@ -60,7 +61,8 @@ impl Applier<'_> {
         }
     }
 
-    /// Releases a message for delivery. The time it was held does not count towards its age or its waiting time.
+    /// Releases a message for delivery. The time it was held does not count towards its age or its waiting
+    /// time.
     fn release(&mut self, id: MessageId) -> Option<Status> {
         let clock = self.clock();
         let cached = self.set.get_mut(id)?;

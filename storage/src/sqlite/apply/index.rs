@@ -1,6 +1,7 @@
 //! The indexes of `deliveries`, for the rows in the working set. Pure: `scan` reads what they lack.
 //!
-//! Each index knows up to which position the set has every row. Before that position, it answers without the database.
+//! Each index knows up to which position the set has every row. Before that position, it answers without the
+//! database.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -93,7 +94,8 @@ impl CachedIndexes {
         self.counts.get(target).copied().unwrap_or(0)
     }
 
-    /// Whether the row is claimed, or all that must go before it are cached. Otherwise it is in a backlog, and will not end soon.
+    /// Whether the row is claimed, or all that must go before it are cached. Otherwise it is in a backlog,
+    /// and will not end soon.
     pub(super) fn is_near_head(&self, row: &DeliveryRow) -> bool {
         let is_read = |index: Option<&CachedIndex>, at| index.is_some_and(|index| at < index.unread);
         match queue_position(row) {

@@ -40,9 +40,9 @@ impl Applier<'_> {
             return Ok(rejections);
         }
 
-        // An atomic batch was judged as a whole. A message that stands further ahead in the queue makes the backlog look older,
-        // so a second check could refuse the messages after it. Without such messages, the second check stays, so that version
-        // 0.1 gets the same result.
+        // An atomic batch was judged as a whole. A message that stands further ahead in the queue makes the
+        // backlog look older, so a second check could refuse the messages after it. Without such messages,
+        // the second check stays, so that version 0.1 gets the same result.
         let is_judged = insert.atomic && insert.items.iter().any(|item| item.virtual_time.is_some());
         let shared = insert.limits.for_sender(insert.extra_headroom);
         let trimmed = self.find_trimmed(&insert).await?;

@@ -23,7 +23,8 @@ static SELECT_DELIVERIES: LazyLock<BulkStatement> = LazyLock::new(|| {
     BulkStatement::in_list("reading open messages", &head)
 });
 
-/// Messages with their delivery rows: for inserts (which nearly always find nothing) and for operators' commands.
+/// Messages with their delivery rows: for inserts (which nearly always find nothing) and for operators'
+/// commands.
 static SELECT_MESSAGES: LazyLock<BulkStatement> = LazyLock::new(|| {
     let head = format!(
         "SELECT {}, {} FROM messages m LEFT JOIN deliveries d ON d.id = m.id WHERE m.id",
@@ -102,7 +103,8 @@ impl Applier<'_> {
     /// Reads the rows that `entries` touch and that the set lacks.
     pub(super) async fn load(&mut self, entries: &[Entry<Command>]) -> Result<(), DbError> {
         let ReadSet { mut messages, mut deliveries, mut keys } = ReadSet::of(entries);
-        // A message may have ended while the set had only its delivery row. Its state is then read after its end is written.
+        // A message may have ended while the set had only its delivery row. Its state is then read after its
+        // end is written.
         let lacks_end = |cached: &CachedMessage| cached.state.is_none() && cached.update.is_some();
         if messages.iter().filter_map(|id| self.set.get(*id)).any(lacks_end) {
             self.flush().await?;
@@ -156,7 +158,8 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Adds the delivery rows that a query finds to the set. The query must select [`deliveries::select_all`].
+    /// Adds the delivery rows that a query finds to the set. The query must select
+    /// [`deliveries::select_all`].
     pub(super) async fn load_deliveries(&mut self, query: Query) -> Result<Vec<MessageId>, DbError> {
         let rows = deliveries::fetch(self.connection.lock().await?.sql(), query).await?;
         let ids = rows.iter().map(|row| row.id).collect();

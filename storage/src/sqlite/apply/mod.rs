@@ -1,5 +1,5 @@
-//! Applies entries. The rows they touch are read in bulk, and the commands run in memory one after the other. The changes stay in
-//! the [`WorkingSet`] until they are written in bulk.
+//! Applies entries. The rows they touch are read in bulk, and the commands run in memory one after the other.
+//! The changes stay in the [`WorkingSet`] until they are written in bulk.
 
 mod ack;
 mod applier;
@@ -103,7 +103,8 @@ impl Effects {
     }
 }
 
-/// Applies entries. The caller must commit them with all changes of the working set, and with the counters that have changed.
+/// Applies entries. The caller must commit them with all changes of the working set, and with the counters
+/// that have changed.
 pub(super) async fn entries(
     connection: &WriteConnection,
     machine: &mut MachineState,

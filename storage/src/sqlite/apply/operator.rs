@@ -1,5 +1,5 @@
-//! Commands of senders and operators on a message: cancel, replay, discard, expedite. A repeated request to cancel, replay or
-//! discard gets the same reply.
+//! Commands of senders and operators on a message: cancel, replay, discard, expedite. A repeated request to
+//! cancel, replay or discard gets the same reply.
 
 use hub_core::id::{MessageId, RequestId};
 use hub_core::message::{Status, Transition};
@@ -25,8 +25,9 @@ impl Applier<'_> {
         })
     }
 
-    /// Whether the target received the message in an earlier attempt and answered that it failed or refused it. The message's
-    /// own flag covers only attempts without an answer. It must keep this meaning, so that nodes of all versions store the same.
+    /// Whether the target received the message in an earlier attempt and answered that it failed or refused
+    /// it. The message's own flag covers only attempts without an answer. It must keep this meaning, so that
+    /// nodes of all versions store the same.
     async fn has_arrived(&mut self, id: MessageId) -> Result<bool, DbError> {
         if self.set.attempts(id).iter().any(|attempt| attempt.outcome.has_arrived()) {
             return Ok(true);

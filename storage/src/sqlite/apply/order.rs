@@ -1,5 +1,6 @@
-//! Order per key. A message with a key joins the end of that key, where it is never due. After each entry, and before a
-//! `ClaimNext`, the first message of every key that has gained or lost one becomes the head, unless the last head has left a lock.
+//! Order per key. A message with a key joins the end of that key, where it is never due. After each entry,
+//! and before a `ClaimNext`, the first message of every key that has gained or lost one becomes the head,
+//! unless the last head has left a lock.
 //!
 //! This must happen for each entry, not for each batch of entries: batches differ between nodes.
 

@@ -1,4 +1,5 @@
-//! Messages as readers see them through the working set. So a reader of single messages causes neither a write nor a commit.
+//! Messages as readers see them through the working set. So a reader of single messages causes neither a
+//! write nor a commit.
 
 use hub_core::id::MessageId;
 use hub_core::message::{ClaimHolder, ClaimSummary, NewMessage, Record, Summary};

@@ -1,4 +1,5 @@
-//! Deletes history for the byte limit, keeps the deleted messages from being stored again, and sets the retention of keys.
+//! Deletes history for the byte limit, keeps the deleted messages from being stored again, and sets the
+//! retention of keys.
 
 use std::collections::HashSet;
 use std::sync::LazyLock;
@@ -41,7 +42,8 @@ impl Applier<'_> {
         self.store_retention(Retention { trimmed_until: before.trimmed_until.max(trim.until), ..before })
             .await?;
 
-        // While the limit is at work, no message may get old enough for a sweep. So old tombstones go here, faster than new ones come.
+        // While the limit is at work, no message may get old enough for a sweep. So old tombstones go here,
+        // faster than new ones come.
         let mut session = self.connection.transaction().await?;
         let limit = u32::try_from(2 * trim.messages.len()).unwrap_or(u32::MAX);
         tombstones::prune(session.sql(), self.clock().minus(trim.retention), limit).await?;
@@ -56,14 +58,16 @@ impl Applier<'_> {
         self.flush().await?;
         self.store_retention(Retention { keys, ..self.retention() }).await?;
 
-        // The set may hold keys that a sweep has deleted. A longer retention would revive them, but only on this node.
+        // The set may hold keys that a sweep has deleted. A longer retention would revive them, but only on
+        // this node.
         let cached: Vec<_> = self.set.keys.keys().cloned().collect();
         self.set.keys = self.idempotency.find(self.connection.lock().await?.sql(), &cached).await?;
         Ok(())
     }
 
-    /// The messages with derived ids that must not be stored, because the byte limit may have taken an earlier copy. Only a leader
-    /// that was frozen or cut off sends those: a message with a tombstone, or the fan-out's copy of a finished publication.
+    /// The messages with derived ids that must not be stored, because the byte limit may have taken an
+    /// earlier copy. Only a leader that was frozen or cut off sends those: a message with a tombstone, or the
+    /// fan-out's copy of a finished publication.
     pub(super) async fn find_trimmed(&mut self, insert: &Insert) -> Result<HashSet<MessageId>, DbError> {
         let Some(Retention { trimmed_until, .. }) = self.machine.retention else { return Ok(HashSet::new()) };
 

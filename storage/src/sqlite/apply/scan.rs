@@ -1,7 +1,7 @@
 //! Finds open messages in the order of an index, without writing the working set first.
 //!
-//! A scan reads from the database only what the set may lack, and the set's version of a row wins. So the result does not depend
-//! on what a node has cached, and every node decides the same.
+//! A scan reads from the database only what the set may lack, and the set's version of a row wins. So the
+//! result does not depend on what a node has cached, and every node decides the same.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,8 +30,8 @@ pub(in crate::sqlite) struct IndexScanner<'a> {
 }
 
 impl IndexScanner<'_> {
-    /// When the first waiting message of each priority became or becomes due. Those behind the head of an ordering key do not
-    /// count.
+    /// When the first waiting message of each priority became or becomes due. Those behind the head of an
+    /// ordering key do not count.
     pub(super) async fn first_due(
         &mut self,
         target: &ServiceName,
@@ -78,7 +78,8 @@ impl IndexScanner<'_> {
         mut keys: Vec<TargetKey>,
     ) -> Result<Vec<MessageId>, DbError> {
         let mut found = Vec::with_capacity(keys.len());
-        // A row that is read may belong to a message that has ended in the set. The next round then reads the row after it.
+        // A row that is read may belong to a message that has ended in the set. The next round then reads the
+        // row after it.
         loop {
             let mut unread = Vec::new();
             for key in keys {

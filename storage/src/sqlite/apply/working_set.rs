@@ -1,7 +1,8 @@
-//! The working set: the messages that recent entries have touched, and the changes that are not in the database yet.
+//! The working set: the messages that recent entries have touched, and the changes that are not in the
+//! database yet.
 //!
-//! It outlives batches of entries and commits, so most entries are answered without a call to the database. A message that ends
-//! within [`WRITE_DELAY`] usually costs one row in `messages`, and none in `deliveries`.
+//! It outlives batches of entries and commits, so most entries are answered without a call to the database. A
+//! message that ends within [`WRITE_DELAY`] usually costs one row in `messages`, and none in `deliveries`.
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -27,13 +28,15 @@ const WRITE_DELAY: Duration = Duration::from_millis(200);
 pub struct CacheLimits {
     /// Maximum number of changes that wait for the end of their message.
     pub delayed_changes: usize,
-    /// With this many changes that no longer wait, it is time to write them. An entry that reads the database waits for the write.
+    /// With this many changes that no longer wait, it is time to write them. An entry that reads the database
+    /// waits for the write.
     pub write_threshold: usize,
     /// Maximum number of open messages that stay cached after their write.
     pub clean_messages: usize,
     /// Maximum size of those.
     pub clean_bytes: u64,
-    /// With this many idempotency keys that are indexed only in memory, it is time to write their index. A start reads those keys.
+    /// With this many idempotency keys that are indexed only in memory, it is time to write their index. A
+    /// start reads those keys.
     pub unsealed_keys: usize,
 }
 
@@ -53,7 +56,8 @@ impl Default for CacheLimits {
 #[derive(Debug, Default)]
 pub(super) struct CachedMessage {
     pub(super) seq: i64,
-    /// The message as it was accepted; `None` if it was read from the database, or written while it had no delivery row.
+    /// The message as it was accepted; `None` if it was read from the database, or written while it had no
+    /// delivery row.
     pub(super) accepted: Option<Arc<NewMessage>>,
     /// Its content as the log has it, until that is written.
     compressed: Option<CompressedContent>,
@@ -152,15 +156,17 @@ pub(in crate::sqlite) struct WorkingSet {
     messages: HashMap<MessageId, Box<CachedMessage>>,
     pub(super) indexes: CachedIndexes,
     pub(in crate::sqlite) keys: HashMap<ScopedKey, KeyRow>,
-    /// No message in the database has a greater id; `None` until it is looked up. Ids begin with the time, so this shows that
-    /// a message is new.
+    /// No message in the database has a greater id; `None` until it is looked up. Ids begin with the time, so
+    /// this shows that a message is new.
     pub(super) max_id: Option<MessageId>,
     /// The targets whose counters have changed. They are written at the commit.
     pub(super) dirty_counters: BTreeSet<ServiceName>,
-    /// The messages whose rows were written or deleted in this transaction, and in the last one, whose commit may still run.
+    /// The messages whose rows were written or deleted in this transaction, and in the last one, whose commit
+    /// may still run.
     written: HashSet<MessageId>,
     committing: HashSet<MessageId>,
-    /// The changed messages, with the time of their first change. They are written in this order, so new rows are appended.
+    /// The changed messages, with the time of their first change. They are written in this order, so new rows
+    /// are appended.
     dirty: VecDeque<(MessageId, Timestamp)>,
     /// How many of them no longer wait.
     writable: usize,
@@ -316,14 +322,15 @@ impl WorkingSet {
         self.take_writable()
     }
 
-    /// Records that a commit begins, after the last one has ended. Returns the targets whose counters it must write.
+    /// Records that a commit begins, after the last one has ended. Returns the targets whose counters it must
+    /// write.
     pub(in crate::sqlite) fn begin_commit(&mut self) -> BTreeSet<ServiceName> {
         self.committing = std::mem::take(&mut self.written);
         std::mem::take(&mut self.dirty_counters)
     }
 
-    /// Forgets the written messages that have ended, and the open ones too if they are many. Call it right after changes were
-    /// taken, and only between batches: a batch reads its rows once.
+    /// Forgets the written messages that have ended, and the open ones too if they are many. Call it right
+    /// after changes were taken, and only between batches: a batch reads its rows once.
     pub(in crate::sqlite) fn trim(&mut self) {
         debug_assert!(self.new_keys.is_empty());
         let (mut count, mut bytes) = (0, 0);

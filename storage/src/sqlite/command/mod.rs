@@ -56,8 +56,8 @@ pub enum Command {
     Discard(MessageId),
     /// Claim due messages for a node.
     Claim(ClaimDue),
-    /// Like `Claim`, but also finds the heads of ordering keys that its own entry has freed. It ends no expired lease, whose result
-    /// may still wait to be written. Answers `Claimed`.
+    /// Like `Claim`, but also finds the heads of ordering keys that its own entry has freed. It ends no
+    /// expired lease, whose result may still wait to be written. Answers `Claimed`.
     ClaimNext(ClaimDue),
     /// Claim one message for a node, if it is due. Answers `Claimed`.
     ClaimOne(ClaimOne),
@@ -282,7 +282,8 @@ pub struct TrimHistory {
 impl codec::Command for Command {
     fn encode(&self) -> Envelope {
         match self {
-            // The lowest version that holds everything, because earlier versions of the program cannot read the others.
+            // The lowest version that holds everything, because earlier versions of the program cannot read
+            // the others.
             Self::Insert(insert) if insert.has_compressed_content() => {
                 Envelope::required(KIND_INSERT, 7, &wire::InsertV7::of(insert))
             }

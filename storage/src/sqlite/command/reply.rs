@@ -42,7 +42,8 @@ impl GrantedClaim {
 pub enum Reply {
     /// The command was of a kind that may be skipped, and was skipped.
     Skipped,
-    /// Reply to `Insert`: one result for each message, in order. The caller adds how long to wait after `BacklogFull`.
+    /// Reply to `Insert`: one result for each message, in order. The caller adds how long to wait after
+    /// `BacklogFull`.
     Inserted(Vec<Result<Accepted, AcceptRefusal>>),
     /// Reply to `Cancel`.
     Cancelled(CancelOutcome),
@@ -50,14 +51,16 @@ pub enum Reply {
     DeadLetter(DeadLetterOutcome),
     /// Reply to `Claim`.
     Claimed(Vec<GrantedClaim>),
-    /// Reply to `Settle`: one result for each settlement; `false` for those that came too late. Reply to `MakeDue`: one for each
-    /// message; `false` for those that did not wait for a retry. Reply to `DropDeadLetters`: `false` if it was not a dead letter.
+    /// Reply to `Settle`: one result for each settlement; `false` for those that came too late. Reply to
+    /// `MakeDue`: one for each message; `false` for those that did not wait for a retry. Reply to
+    /// `DropDeadLetters`: `false` if it was not a dead letter.
     Settled(Vec<bool>),
     /// Reply to `Sweep`.
     Swept(SweepReport),
     /// Reply to `Audit`.
     Audited,
-    /// Reply to `EndHold` and `Erase`: the current status of each message; `None` if there is no such message.
+    /// Reply to `EndHold` and `Erase`: the current status of each message; `None` if there is no such
+    /// message.
     Statuses(Vec<Option<Status>>),
     /// Reply to `Archive`.
     Archived,

@@ -210,7 +210,8 @@ impl InsertV2<Text> {
 
 impl<'a> ItemV1<&'a str> {
     fn of(item: &'a Item) -> Self {
-        // Later versions of the insert add the fields that are left out here. A new field needs such a version, too.
+        // Later versions of the insert add the fields that are left out here. A new field needs such a
+        // version, too.
         let Item { message, compressed, claim, virtual_time: _, limits: _ } = item;
         let NewMessage {
             id,

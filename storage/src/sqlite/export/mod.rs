@@ -1,7 +1,7 @@
 //! Reads a whole database, message by message, to copy it into another store. The node must not be running.
 //!
-//! Damaged messages are left out. An open message has a second row, which tracks its delivery. If only that row is damaged, the
-//! message is due again, unless it may still be held.
+//! Damaged messages are left out. An open message has a second row, which tracks its delivery. If only that
+//! row is damaged, the message is due again, unless it may still be held.
 
 mod keys;
 
@@ -32,8 +32,8 @@ use crate::copy::{
     Batch, CopyProgress, CumulativeTotals, DeliveryState, SourceTotals, StoredKey, StoredMessage,
 };
 
-/// Maximum number of messages, and approximate maximum of bytes, in one batch. A batch always has room for one
-/// message.
+/// Maximum number of messages, and approximate maximum of bytes, in one batch. A batch always has room for
+/// one message.
 const MAX_BATCH_MESSAGES: u32 = 1_000;
 const MAX_BATCH_BYTES: usize = 4 << 20;
 /// Approximate size of a message and of an attempt, without their texts.
@@ -142,8 +142,9 @@ impl Export {
         self.damaged.all()
     }
 
-    /// The size of the database without the damaged messages, to check a copy of which `progress` was written. If the copy is not
-    /// complete, counts all intact messages again, because an earlier run may have left some out as well.
+    /// The size of the database without the damaged messages, to check a copy of which `progress` was
+    /// written. If the copy is not complete, counts all intact messages again, because an earlier run may
+    /// have left some out as well.
     ///
     /// # Errors
     /// The disk failed.
@@ -192,7 +193,8 @@ impl Export {
         Ok(())
     }
 
-    /// Reads the next messages into `batch`, and returns the number of the last row; `None` if there are no more.
+    /// Reads the next messages into `batch`, and returns the number of the last row; `None` if there are no
+    /// more.
     async fn read_batch(&mut self, after: i64, batch: &mut Batch) -> Result<Option<i64>, DbError> {
         let during = "reading messages";
         let mut last = None;
@@ -292,7 +294,8 @@ impl Export {
         rows.map_err(DbError::sql("reading the archive"))?.iter().map(archive::read).collect()
     }
 
-    /// The totals of each target that cannot be counted from the rows. Leaves out targets whose name is damaged.
+    /// The totals of each target that cannot be counted from the rows. Leaves out targets whose name is
+    /// damaged.
     pub(crate) async fn cumulative_totals(&mut self) -> Result<Vec<CumulativeTotals>, DbError> {
         let rows = sqlx::query(CUMULATIVE_TOTALS).fetch_all(&mut self.connection).await;
         let rows = rows.map_err(DbError::sql("reading the counters"))?;

@@ -1,5 +1,5 @@
-//! Tests the feed through leadership changes and through lost and repeated proposals: every slot is returned, and unused
-//! claims are released instead of waiting for the end of their leases.
+//! Tests the feed through leadership changes and through lost and repeated proposals: every slot is returned,
+//! and unused claims are released instead of waiting for the end of their leases.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -409,8 +409,9 @@ impl Simulation {
     }
 }
 
-/// Runs the steps and a final change of leader; then every claim and slot must be accounted for. There may never be more free
-/// slots than exist. After the dispatcher has taken its signals, all slots except those of proposals in flight must be free.
+/// Runs the steps and a final change of leader; then every claim and slot must be accounted for. There may
+/// never be more free slots than exist. After the dispatcher has taken its signals, all slots except those of
+/// proposals in flight must be free.
 fn run(steps: &[Step], deaf: bool) -> Result<(), String> {
     let mut world = Simulation::new(deaf);
     for step in steps {

@@ -1,10 +1,12 @@
 //! Finds idempotency keys at a cost that does not depend on their form.
 //!
-//! In a B-tree, each random key changes another page, when it comes and when it expires. So keys are appended to a
-//! [log](super::table::idempotency_log), and expire from its start. The newest ones are indexed in memory. Once they are many, they
-//! are sealed as a [generation]: its index is written once, and only a filter stays in memory. So a new key needs no read.
+//! In a B-tree, each random key changes another page, when it comes and when it expires. So keys are appended
+//! to a [log](super::table::idempotency_log), and expire from its start. The newest ones are indexed in
+//! memory. Once they are many, they are sealed as a [generation]: its index is written once, and only a
+//! filter stays in memory. So a new key needs no read.
 //!
-//! Filters and indexes only name candidates; the row with the whole key decides. Each node seals when it likes.
+//! Filters and indexes only name candidates; the row with the whole key decides. Each node seals when it
+//! likes.
 
 mod generation;
 
@@ -28,12 +30,14 @@ pub(super) struct IdempotencyIndex {
     /// Oldest first.
     sealed: Vec<Generation>,
     open: OpenGeneration,
-    /// Whether all keys are in the log. Those from before the upgrade to 0.4 stay in the table `idempotency` until they expire.
+    /// Whether all keys are in the log. Those from before the upgrade to 0.4 stay in the table `idempotency`
+    /// until they expire.
     is_complete: bool,
 }
 
 impl IdempotencyIndex {
-    /// Reads the filters, and the keys that are newer than those. Indexes the keys of a damaged generation again.
+    /// Reads the filters, and the keys that are newer than those. Indexes the keys of a damaged generation
+    /// again.
     pub(super) async fn load(connection: &mut SqliteConnection) -> Result<Self, DbError> {
         let mut index = Self::default();
         if !migrations::has_v0_4_schema(connection).await? {
@@ -54,7 +58,8 @@ impl IdempotencyIndex {
         Ok(index)
     }
 
-    /// Adds a key whose row in the log has this number. The row may be written later, but before the next lookup.
+    /// Adds a key whose row in the log has this number. The row may be written later, but before the next
+    /// lookup.
     pub(super) fn insert(&mut self, key: &ScopedKey, seq: i64) {
         self.open.insert(KeyHash::of(key), seq);
     }
@@ -97,8 +102,8 @@ impl IdempotencyIndex {
         Ok(())
     }
 
-    /// Deletes the oldest `limit` keys in the log that were stored until `before`, and the generations that they leave empty. Returns
-    /// the number of keys.
+    /// Deletes the oldest `limit` keys in the log that were stored until `before`, and the generations that
+    /// they leave empty. Returns the number of keys.
     pub(super) async fn prune(
         &mut self,
         connection: &mut SqliteConnection,
@@ -114,7 +119,8 @@ impl IdempotencyIndex {
         log::delete_until(connection, last_seq).await
     }
 
-    /// Stops the lookups in the table `idempotency` if it is empty. The log must exist, and take all new keys.
+    /// Stops the lookups in the table `idempotency` if it is empty. The log must exist, and take all new
+    /// keys.
     pub(super) async fn check_old_table(&mut self, connection: &mut SqliteConnection) -> Result<(), DbError> {
         self.is_complete = self.is_complete || idempotency::is_empty(connection).await?;
         Ok(())

@@ -1,7 +1,7 @@
 //! Shares a database with the versions up to 0.5, which do not use the table `message_hub_migrations`.
 //!
-//! They count the first seven migrations in `user_version`, and refuse a database with a higher one. They apply the next five
-//! without a record, so only the schema shows those. A new migration needs nothing here.
+//! They count the first seven migrations in `user_version`, and refuse a database with a higher one. They
+//! apply the next five without a record, so only the schema shows those. A new migration needs nothing here.
 
 use sqlx::{AssertSqlSafe, SqliteConnection};
 

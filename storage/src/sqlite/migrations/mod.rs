@@ -1,4 +1,5 @@
-//! The list of SQLite's schema changes, and their record in the database. `migrations/README.md` explains how to add one.
+//! The list of SQLite's schema changes, and their record in the database. `migrations/README.md` explains how
+//! to add one.
 
 mod adoption;
 #[cfg(test)]
@@ -49,8 +50,8 @@ const SELECT_RECORDS: &str =
     "SELECT number, name, min_version FROM message_hub_migrations ORDER BY number DESC";
 const INSERT_RECORD: &str = "INSERT INTO message_hub_migrations (number, name, min_version) VALUES (?, ?, ?)";
 
-/// Applies the migrations that are due when a database is opened, and records those that it already has. All of that is one
-/// transaction, which writes nothing to a database that is up to date.
+/// Applies the migrations that are due when a database is opened, and records those that it already has. All
+/// of that is one transaction, which writes nothing to a database that is up to date.
 pub(super) async fn apply_pending(connection: &mut SqliteConnection) -> Result<(), DbError> {
     let mut transaction = connection.begin().await.map_err(DbError::sql(DURING))?;
     let recorded = read_records(&mut transaction).await?;

@@ -7,10 +7,12 @@ use sqlx::AssertSqlSafe;
 use super::*;
 use crate::migration::tests::{assert_allows_the_last_release, assert_checksums, assert_lists_every_file};
 
-/// The folders in `tests/golden`, each with the `user_version` of its schema. Each release adds its schema there.
+/// The folders in `tests/golden`, each with the `user_version` of its schema. Each release adds its schema
+/// there.
 const RELEASES: [(&str, i64); 5] = [("0.1.0", 4), ("0.2.0", 4), ("0.3.0", 5), ("0.4.0", 6), ("0.5.0", 7)];
 
-/// One row for each table, column and index. Columns are in the order in which they were added, which does not matter.
+/// One row for each table, column and index. Columns are in the order in which they were added, which does
+/// not matter.
 const DESCRIBE: &str = "SELECT concat_ws(' ', 'table', name, wr, strict) FROM pragma_table_list WHERE schema = 'main' \
      UNION ALL SELECT concat_ws(' ', 'column', t.name, c.name, c.type, c.\"notnull\", c.dflt_value, c.pk) \
       FROM sqlite_schema t, pragma_table_info(t.name) c WHERE t.type = 'table' \

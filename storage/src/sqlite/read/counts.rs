@@ -13,7 +13,8 @@ use crate::sqlite::column;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::backlog;
 
-/// Selects the counters of targets `b`. The expression `oldest_claimed` says when the oldest claimed message was created.
+/// Selects the counters of targets `b`. The expression `oldest_claimed` says when the oldest claimed message
+/// was created.
 fn select_backlogs(oldest_claimed: &str, rest: &str) -> String {
     format!(
         "SELECT {}, (SELECT d.created_at FROM deliveries d INDEXED BY deliveries_target \
@@ -23,7 +24,8 @@ fn select_backlogs(oldest_claimed: &str, rest: &str) -> String {
     )
 }
 
-/// No index leads from a target to its claimed messages. So this reads all of them once, instead of once for each target.
+/// No index leads from a target to its claimed messages. So this reads all of them once, instead of once for
+/// each target.
 static BACKLOGS: LazyLock<String> = LazyLock::new(|| {
     select_backlogs(
         "c.oldest",

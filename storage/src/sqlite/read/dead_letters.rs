@@ -16,7 +16,8 @@ use crate::sqlite::column::{self, blob, first_id_at};
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::messages;
 
-/// Dead letters, newest first: all, or those for the target `?1`. Statuses are literals, or SQLite would not use partial indexes.
+/// Dead letters, newest first: all, or those for the target `?1`. Statuses are literals, or SQLite would not
+/// use partial indexes.
 macro_rules! newest {
     ($columns:literal, all) => {
         concat!(
@@ -111,7 +112,8 @@ impl Reader {
         rows.iter().map(|row| Ok((column::message_id(row, "id")?, column::unsigned(row, "size")?))).collect()
     }
 
-    /// Up to `limit` dead letters that are no longer kept at `now`, the first accepted first, with their targets.
+    /// Up to `limit` dead letters that are no longer kept at `now`, the first accepted first, with their
+    /// targets.
     pub(in crate::sqlite) async fn dead_letters_past(
         &self,
         cutoff: RetentionCutoff,

@@ -40,8 +40,8 @@ static LIST_ARCHIVE: LazyLock<String> = LazyLock::new(|| {
     format!("SELECT {} FROM archive a WHERE a.id >= ?1 ORDER BY a.id LIMIT +?2", archive::select_all())
 });
 
-/// Counts the oldest rows, up to those of `?2` transactions, and tells whether there may be more. The second row of a transaction
-/// does not count as one: its id has another UUID version than that of any transaction.
+/// Counts the oldest rows, up to those of `?2` transactions, and tells whether there may be more. The second
+/// row of a transaction does not count as one: its id has another UUID version than that of any transaction.
 const COUNT_OLD_ARCHIVED: &str = "SELECT count(*) AS count, \
      count(*) >= 2 * ?2 OR coalesce(max(c.transactions), 0) >= ?2 AS more FROM \
      (SELECT count(*) FILTER (WHERE substr(hex(o.id), 13, 1) <> '5') OVER (ORDER BY o.ended_at, o.id) AS transactions FROM \
@@ -105,8 +105,8 @@ impl Reader {
         rows.map_err(DbError::sql("reading the archive"))?.iter().map(archive::read).collect()
     }
 
-    /// How many rows of the archive belong to the first `limit` transactions that ended before that time, and whether there may
-    /// be more.
+    /// How many rows of the archive belong to the first `limit` transactions that ended before that time, and
+    /// whether there may be more.
     pub(in crate::sqlite) async fn count_old_archived(
         &self,
         before: Timestamp,

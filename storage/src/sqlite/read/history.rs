@@ -15,7 +15,8 @@ use crate::sqlite::error::DbError;
 use crate::sqlite::table::messages;
 use crate::sqlite::table::retention::Retention;
 
-/// About what a message takes beside its content and metadata: its other columns, its index entries and one attempt.
+/// About what a message takes beside its content and metadata: its other columns, its index entries and one
+/// attempt.
 const ROW_OVERHEAD: u64 = 300;
 const MAX_BATCH_ROWS: usize = 1_000;
 
@@ -48,7 +49,8 @@ pub struct Usage {
     pub key_retention: Duration,
 }
 
-/// A position in the history, which is ordered by the time at which messages have finished. The default is its beginning.
+/// A position in the history, which is ordered by the time at which messages have finished. The default is
+/// its beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HistoryCursor {
     finished_at: Timestamp,
@@ -108,8 +110,8 @@ impl Reader {
         })
     }
 
-    /// Moves the cursor over about `bytes` of the messages that had finished at `before`. Returns them, without the copies of
-    /// unfinished publications, which a fan-out may store again.
+    /// Moves the cursor over about `bytes` of the messages that had finished at `before`. Returns them,
+    /// without the copies of unfinished publications, which a fan-out may store again.
     pub(in crate::sqlite) async fn oldest_history(
         &self,
         cursor: &mut HistoryCursor,

@@ -1,5 +1,5 @@
-//! Compares indexes with their tables. An index that has lost an entry hides a row, and no other check finds that in a large
-//! database.
+//! Compares indexes with their tables. An index that has lost an entry hides a row, and no other check finds
+//! that in a large database.
 
 use std::sync::LazyLock;
 
@@ -26,8 +26,8 @@ enum CheckedRow {
 /// The indexes of one table.
 struct Table {
     indexes: &'static [Index],
-    /// Selects the last of the next 500 rows to compare. `None` for a table that holds only open messages, which is compared at
-    /// once.
+    /// Selects the last of the next 500 rows to compare. `None` for a table that holds only open messages,
+    /// which is compared at once.
     step: Option<&'static str>,
     /// `None` for a table whose rows have no checksum.
     row: Option<CheckedRow>,
@@ -52,7 +52,8 @@ macro_rules! step {
     };
 }
 
-/// Defines an index of a table that is compared in steps: the rows it covers, and the columns in which an entry equals its row.
+/// Defines an index of a table that is compared in steps: the rows it covers, and the columns in which an
+/// entry equals its row.
 macro_rules! in_steps {
     ($table:literal, $name:literal, $only:literal, $same:literal) => {
         Index {
@@ -188,8 +189,8 @@ static TABLES: [Table; 4] = [
 ];
 
 impl Reader {
-    /// Finds indexes that lack entries of intact rows. The entry of a damaged row may be correct, so it does not count. Like
-    /// [`Self::scrub_messages`], forces no commits, unless it restores an id.
+    /// Finds indexes that lack entries of intact rows. The entry of a damaged row may be correct, so it does
+    /// not count. Like [`Self::scrub_messages`], forces no commits, unless it restores an id.
     pub(in crate::sqlite) async fn incomplete_indexes(&self) -> Result<Vec<&'static Index>, DbError> {
         let mut incomplete = Vec::new();
         for table in &TABLES {
@@ -238,8 +239,8 @@ impl Reader {
         self.reindex(&mut connection, index.rebuild).await
     }
 
-    /// Whether an index of a large database is being rebuilt. This node applies nothing meanwhile, so it should neither lead nor
-    /// take traffic.
+    /// Whether an index of a large database is being rebuilt. This node applies nothing meanwhile, so it
+    /// should neither lead nor take traffic.
     #[must_use]
     pub fn is_rebuilding(&self) -> watch::Receiver<bool> {
         self.is_rebuilding.subscribe()

@@ -1,7 +1,8 @@
-//! Checks the pages of a large database, and the rows of open messages, in the background. At start, this could take minutes.
+//! Checks the pages of a large database, and the rows of open messages, in the background. At start, this
+//! could take minutes.
 //!
-//! SQLite's own check reads everything in one transaction, which holds back the write-ahead log. So the tables are read in steps,
-//! and that check runs only to confirm what a step has found.
+//! SQLite's own check reads everything in one transaction, which holds back the write-ahead log. So the
+//! tables are read in steps, and that check runs only to confirm what a step has found.
 
 use hub_core::port::{Check, CheckStatus};
 use sqlx::sqlite::SqliteConnectOptions;
@@ -12,7 +13,8 @@ use super::scrub::STEP_DELAY;
 use crate::sqlite::error::DbError;
 use crate::sqlite::{database, migrations, repair};
 
-/// The tables that grow with history and that no other part of the scrub reads whole, each with its last column.
+/// The tables that grow with history and that no other part of the scrub reads whole, each with its last
+/// column.
 const OTHER_TABLES: [(&str, &str); 3] =
     [("attempts", "response"), ("archive", "record"), ("audit", "reason")];
 const V0_4_TABLES: [(&str, &str); 2] = [("tombstones", "trimmed_until"), ("release_places", "place")];
@@ -54,9 +56,9 @@ impl Reader {
         self.report_damage_if_current(&options, found)
     }
 
-    /// Reads the row of every open message, and reports damage like [`Self::check_pages`]. A claim notices most damage by itself,
-    /// but silently passes over a row with a wrong id. The node cannot just restore the id: it may have applied entries without
-    /// that row, and would then differ from the other nodes.
+    /// Reads the row of every open message, and reports damage like [`Self::check_pages`]. A claim notices
+    /// most damage by itself, but silently passes over a row with a wrong id. The node cannot just restore
+    /// the id: it may have applied entries without that row, and would then differ from the other nodes.
     pub(in crate::sqlite) async fn check_deliveries(&self) -> Result<(), DbError> {
         let pool = self.pool();
         let mut connection = pool.acquire().await.map_err(DbError::sql("checking open messages"))?;

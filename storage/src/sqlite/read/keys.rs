@@ -46,8 +46,8 @@ impl Reader {
         Ok(names.iter().zip(keys).map(key_use).collect())
     }
 
-    /// Rebuilds the index of the keys if it lacks entries. Like [`Self::incomplete_indexes`], compares 500 rows at a time, and
-    /// forces no commits.
+    /// Rebuilds the index of the keys if it lacks entries. Like [`Self::incomplete_indexes`], compares 500
+    /// rows at a time, and forces no commits.
     pub(in crate::sqlite) async fn scrub_keys(&self) -> Result<(), DbError> {
         let mut last = ScopedKey::default();
         loop {
@@ -70,8 +70,8 @@ impl Reader {
         }
     }
 
-    /// Rebuilds the index, and sets the times of these keys. With a damaged time, a key would be deleted earlier or later than on
-    /// the other nodes. The second copy of the key has the right time.
+    /// Rebuilds the index, and sets the times of these keys. With a damaged time, a key would be deleted
+    /// earlier or later than on the other nodes. The second copy of the key has the right time.
     async fn rebuild_keys(&self, missing: &[(ScopedKey, Timestamp)]) -> Result<(), DbError> {
         let during = "rebuilding the index of idempotency keys";
         tracing::error!("the index of idempotency keys has lost entries and is being rebuilt");

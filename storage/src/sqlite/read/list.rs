@@ -155,8 +155,8 @@ impl IndexScan {
         }
     }
 
-    /// Adds the scan's condition on its index. Statuses are written as literals, because otherwise SQLite does not use a
-    /// partial index.
+    /// Adds the scan's condition on its index. Statuses are written as literals, because otherwise SQLite
+    /// does not use a partial index.
     fn push_index_condition(&self, query: &mut QueryBuilder<Sqlite>) {
         match self {
             Self::All | Self::Held => query.push(" WHERE 1 = 1"),

@@ -89,7 +89,8 @@ impl Reader {
         }
     }
 
-    /// The newest time of any applied entry. Durations count in it, so it stands still while a leader's time is behind it.
+    /// The newest time of any applied entry. Durations count in it, so it stands still while a leader's time
+    /// is behind it.
     pub async fn clock(&self) -> Timestamp {
         match &self.writer {
             Some(writer) => writer.clock().await,
@@ -97,8 +98,8 @@ impl Reader {
         }
     }
 
-    /// One message with its attempts. Senders often ask for a message that they have just sent, so this forces no commit: the
-    /// writer answers if the message has changes that readers do not see yet.
+    /// One message with its attempts. Senders often ask for a message that they have just sent, so this
+    /// forces no commit: the writer answers if the message has changes that readers do not see yet.
     ///
     /// # Errors
     /// The database cannot be read, or the message is damaged.
@@ -145,7 +146,8 @@ impl Reader {
         Ok(found)
     }
 
-    /// The summaries of those of the messages that exist, by id. Like [`Self::record`], this forces no commit.
+    /// The summaries of those of the messages that exist, by id. Like [`Self::record`], this forces no
+    /// commit.
     ///
     /// # Errors
     /// The database cannot be read.
@@ -171,8 +173,8 @@ impl Reader {
         self.free_bytes.clone()
     }
 
-    /// Returns some free pages of the database file to the file system, if there are more than new data needs. Commits do the
-    /// same, but slowly, and a node may have nothing to commit.
+    /// Returns some free pages of the database file to the file system, if there are more than new data
+    /// needs. Commits do the same, but slowly, and a node may have nothing to commit.
     pub(super) async fn shrink(&self) -> Result<(), DbError> {
         match &self.writer {
             Some(writer) if self.free_bytes.exceeds_reserve() => writer.shrink().await,
@@ -211,7 +213,8 @@ impl Reader {
         self.replaced.notified().await;
     }
 
-    /// Copies everything applied before this call into `dir`, for a backup: with all history, or `only` with the needed part.
+    /// Copies everything applied before this call into `dir`, for a backup: with all history, or `only` with
+    /// the needed part.
     ///
     /// # Errors
     /// The database cannot be read, or the copy cannot be written.

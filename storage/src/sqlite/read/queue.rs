@@ -33,7 +33,8 @@ static ANY_WORK: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// Messages of a target that wait for a later retry, scanned priority by priority in the order in which they are due.
+/// Messages of a target that wait for a later retry, scanned priority by priority in the order in which they
+/// are due.
 const RETRIES: &str = "SELECT d.id AS id FROM (SELECT 9 AS priority UNION ALL SELECT 8 UNION ALL SELECT 7 UNION ALL SELECT 6 \
       UNION ALL SELECT 5 UNION ALL SELECT 4 UNION ALL SELECT 3 UNION ALL SELECT 2 UNION ALL SELECT 1 \
       UNION ALL SELECT 0) p CROSS JOIN deliveries d INDEXED BY deliveries_retry \
@@ -43,8 +44,8 @@ const RETRIES: &str = "SELECT d.id AS id FROM (SELECT 9 AS priority UNION ALL SE
        AND EXISTS (SELECT 1 FROM attempts a WHERE a.id = d.id AND a.number = d.attempt AND a.outcome = 'failed'))) \
      LIMIT +?5";
 
-/// The newest due message of a target that has not failed yet. Looks only at the due messages of each priority, because millions
-/// of others may be scheduled for later, or behind the head of an ordering key.
+/// The newest due message of a target that has not failed yet. Looks only at the due messages of each
+/// priority, because millions of others may be scheduled for later, or behind the head of an ordering key.
 const UNTRIED: &str = "SELECT max((SELECT d.id FROM deliveries d INDEXED BY deliveries_due \
      WHERE d.target = ?1 AND d.priority = p.column1 AND d.owner IS NULL AND d.due <= ?2 AND d.error_message IS NULL \
      AND (d.expires_at IS NULL OR d.expires_at > ?2) ORDER BY d.due DESC, d.id DESC LIMIT 1)) AS id \

@@ -1,5 +1,5 @@
-//! Finds damaged messages, and repairs them: overwrites this node's copy with that of another node, or restores an id in which a
-//! bit has flipped.
+//! Finds damaged messages, and repairs them: overwrites this node's copy with that of another node, or
+//! restores an id in which a bit has flipped.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -17,7 +17,8 @@ use crate::sqlite::record::records;
 use crate::sqlite::table::messages::{self, checksum, read_unchecked, readable_id};
 use crate::sqlite::table::{attempts, erasures};
 
-/// Delay between two steps of the damage check, so that other reads can proceed. Large messages prolong it (20 MB/s).
+/// Delay between two steps of the damage check, so that other reads can proceed. Large messages prolong it
+/// (20 MB/s).
 pub(super) const STEP_DELAY: Duration = Duration::from_millis(20);
 const DELAY_PER_BYTE: Duration = Duration::from_nanos(50);
 /// Selects the next 500 messages to check, with their sizes.
@@ -27,7 +28,8 @@ static SELECT_SCRUB_BATCH: LazyLock<String> = LazyLock::new(|| {
         messages::size()
     )
 });
-/// Approximate maximum size of the messages that one step reads, in bytes. A step always has room for one message.
+/// Approximate maximum size of the messages that one step reads, in bytes. A step always has room for one
+/// message.
 const MAX_STEP_BYTES: u64 = 4 << 20;
 
 /// Selects a message from the row itself. Through an index, the id would be that of the index.
@@ -36,8 +38,9 @@ pub(super) static SELECT_MESSAGE_BY_SEQ: LazyLock<String> = LazyLock::new(|| {
 });
 
 impl Reader {
-    /// Reads every message once, so that damage is found while other nodes still have an intact copy. Forces no commits: this
-    /// takes hours in a large database, and each commit would write many pages for few messages.
+    /// Reads every message once, so that damage is found while other nodes still have an intact copy. Forces
+    /// no commits: this takes hours in a large database, and each commit would write many pages for few
+    /// messages.
     pub(in crate::sqlite) async fn scrub_messages(&self) -> Result<(), DbError> {
         let during = "looking through the messages";
         let mut after = i64::MIN;
@@ -92,8 +95,9 @@ impl Reader {
         Ok(())
     }
 
-    /// Restores the id in the row with this number, if that is all its damage. The message then counts as damaged under its true
-    /// id, because entries may have missed the row in the meantime. Other nodes cannot help: they know only the true id.
+    /// Restores the id in the row with this number, if that is all its damage. The message then counts as
+    /// damaged under its true id, because entries may have missed the row in the meantime. Other nodes cannot
+    /// help: they know only the true id.
     pub(super) async fn restore_id(&self, seq: i64) -> Result<(), DbError> {
         let during = "restoring the id of a message";
         let row = sqlx::query(SELECT_MESSAGE_BY_SEQ.as_str()).bind(seq).fetch_optional(&self.pool()).await;
@@ -114,8 +118,8 @@ impl Reader {
     }
 }
 
-/// The id that differs in one bit, and with which the message matches the checksum. A flipped bit elsewhere never gives a match,
-/// because CRC32C detects all errors of two bits.
+/// The id that differs in one bit, and with which the message matches the checksum. A flipped bit elsewhere
+/// never gives a match, because CRC32C detects all errors of two bits.
 fn find_original_id(mut message: Message, stored: i64) -> Option<MessageId> {
     let wrong = message.id.0.as_u128();
     (0..u128::BITS).map(|bit| MessageId(Uuid::from_u128(wrong ^ (1 << bit)))).find(|id| {

@@ -1,4 +1,5 @@
-//! The store as consumers use it, on any node: commands go through the leader, and contents come from this node's copy.
+//! The store as consumers use it, on any node: commands go through the leader, and contents come from this
+//! node's copy.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,4 +1,5 @@
-//! Monitors free disk space. New messages are refused early enough that accepted ones can still be settled and replicated.
+//! Monitors free disk space. New messages are refused early enough that accepted ones can still be settled
+//! and replicated.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -42,7 +43,8 @@ impl DiskLimit {
         self.bytes.max(size / 100 * u64::from(self.percent))
     }
 
-    /// `reusable` is the space that new messages can use but other files cannot. Half of the limit must be truly free.
+    /// `reusable` is the space that new messages can use but other files cannot. Half of the limit must be
+    /// truly free.
     fn headroom(self, space: DiskSpace, reusable: u64) -> DiskHeadroom {
         let required = self.required_free(space.total);
         if space.free < MIN_FREE_BYTES.min(required / 8) {
@@ -70,7 +72,8 @@ impl DiskGuard {
         Self { folder, limit, cached: Mutex::new(None) }
     }
 
-    /// The disk space at most 250 ms before `now`. `reusable` returns the number of reusable bytes in the hub's files.
+    /// The disk space at most 250 ms before `now`. `reusable` returns the number of reusable bytes in the
+    /// hub's files.
     pub fn headroom(&self, now: Instant, reusable: impl FnOnce() -> u64) -> Result<DiskHeadroom, StoreError> {
         self.headroom_with(now, reusable, || {
             let found = rustix::fs::statvfs(&self.folder)?;

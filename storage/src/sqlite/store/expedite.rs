@@ -1,4 +1,5 @@
-//! Makes retries due before their time: finds them here, and proposes their ids, so that every node changes the same messages.
+//! Makes retries due before their time: finds them here, and proposes their ids, so that every node changes
+//! the same messages.
 
 use std::time::Instant;
 
@@ -25,7 +26,8 @@ impl Inner {
         limit: u32,
         deadline: Instant,
     ) -> Result<u32, StoreError> {
-        // Services register all the time, and most have nothing waiting. The leader knows that without asking anybody.
+        // Services register all the time, and most have nothing waiting. The leader knows that without asking
+        // anybody.
         if self.leader_term().is_some() && !self.ports.reader.has_waiting(target).await {
             return Ok(0);
         }
@@ -41,8 +43,8 @@ impl Inner {
         }
     }
 
-    /// Makes a message due now that was postponed because this node's copy was damaged, if the copy is intact again. If the
-    /// deadline passes, the message is only delivered later.
+    /// Makes a message due now that was postponed because this node's copy was damaged, if the copy is intact
+    /// again. If the deadline passes, the message is only delivered later.
     pub(super) async fn resume_postponed(&self, id: MessageId, deadline: Instant) {
         let ports = &self.ports;
         if ports.reader.damaged().contains(id) {

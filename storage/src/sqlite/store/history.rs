@@ -29,7 +29,8 @@ impl Store {
         Ok(self.inner.ports.reader.usage().await?)
     }
 
-    /// Moves the cursor over the next batch of history, which has about `bytes` if that is a useful size for one entry.
+    /// Moves the cursor over the next batch of history, which has about `bytes` if that is a useful size for
+    /// one entry.
     ///
     /// # Errors
     /// The database cannot be read.
@@ -43,7 +44,8 @@ impl Store {
         Ok(ports.reader.oldest_history(cursor, before, bytes.clamp(MIN_TRIM_BYTES, MAX_TRIM_BYTES)).await?)
     }
 
-    /// Deletes the messages on all nodes, and returns their number. `retention` is how long they would have stayed otherwise.
+    /// Deletes the messages on all nodes, and returns their number. `retention` is how long they would have
+    /// stayed otherwise.
     ///
     /// # Errors
     /// This node does not lead, or the write fails.

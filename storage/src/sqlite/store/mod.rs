@@ -44,7 +44,8 @@ use super::read::Reader;
 use crate::ScheduledLimit;
 use crate::queue_reader::QueueReader;
 
-/// How long before its end a key no longer counts as known: it could expire before the message that repeats it is written.
+/// How long before its end a key no longer counts as known: it could expire before the message that repeats
+/// it is written.
 const KEY_EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 /// Maximum size of the messages or settlements in one command, in bytes, if the batch can be split.
 const MAX_COMMAND_BYTES: usize = 512 << 10;
@@ -140,8 +141,8 @@ impl Store {
         self.inner.headroom().unwrap_or_default()
     }
 
-    /// Sets whether too few other nodes have room for new messages to form a majority. New messages are then refused here,
-    /// too.
+    /// Sets whether too few other nodes have room for new messages to form a majority. New messages are then
+    /// refused here, too.
     pub fn set_quorum_disk_low(&self, is_low: bool) {
         self.inner.quorum_disk_low.store(is_low, Ordering::Relaxed);
     }
@@ -494,7 +495,8 @@ impl Inner {
         mine.then_some(leadership.term)
     }
 
-    /// Proposes a repeatable command (all except claims and sweeps), and retries while its outcome is unknown.
+    /// Proposes a repeatable command (all except claims and sweeps), and retries while its outcome is
+    /// unknown.
     async fn propose(&self, command: Command, deadline: Instant) -> Result<Reply, StoreError> {
         let request = self.ports.ids.request_id();
         let mut unknown = None;
@@ -532,7 +534,8 @@ impl Inner {
             .ok_or_else(|| StoreError::Unknown("no reply".to_owned()))
     }
 
-    /// Deletes up to `limit` rows, of which `old` were found, if this node leads in `term`. Returns whether there may be more.
+    /// Deletes up to `limit` rows, of which `old` were found, if this node leads in `term`. Returns whether
+    /// there may be more.
     async fn prune(
         &self,
         term: u64,

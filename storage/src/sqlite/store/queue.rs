@@ -16,8 +16,8 @@ use super::{
 use crate::sqlite::command::{ClaimDue, ClaimOne, Command, GrantedClaim, Reply, settlement_size};
 use crate::sqlite::feed::PendingClaim;
 
-/// How long to postpone a message that is damaged on this node. By then, a node with an intact copy may lead. The message is due
-/// earlier if this node's copy is repaired.
+/// How long to postpone a message that is damaged on this node. By then, a node with an intact copy may lead.
+/// The message is due earlier if this node's copy is repaired.
 const DAMAGED_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// The error class of the attempt that records this.
 pub(super) const DAMAGED_ERROR_CLASS: &str = "damaged";
@@ -25,7 +25,8 @@ pub(super) const DAMAGED_ERROR_CLASS: &str = "damaged";
 const MAX_SETTLEMENTS: usize = 512;
 
 impl Store {
-    /// Proposes the claiming command that `command` makes for this node and its term, and returns the claimed messages.
+    /// Proposes the claiming command that `command` makes for this node and its term, and returns the claimed
+    /// messages.
     async fn propose_claim(
         &self,
         command: impl FnOnce(NodeId, u64) -> Command,
@@ -181,8 +182,8 @@ impl Inner {
         join_results(join_all(proposals).await)
     }
 
-    /// Proposes as the leader, or otherwise through the leader. The claim decides whether a settlement is valid, so one from
-    /// an earlier term may still count. Repeats are recognised by the attempt.
+    /// Proposes as the leader, or otherwise through the leader. The claim decides whether a settlement is
+    /// valid, so one from an earlier term may still count. Repeats are recognised by the attempt.
     pub(super) async fn propose_settlements(
         &self,
         settlements: Vec<Settlement>,

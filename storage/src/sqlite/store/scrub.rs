@@ -1,6 +1,6 @@
-//! Repairs isolated damage in the background. The search runs soon after the start or a snapshot, and then once a day.
-//! Indexes that have lost entries are rebuilt from their tables. A damaged message is fetched from another node.
-//! A damaged page, or a damaged row of an open message, stops the node.
+//! Repairs isolated damage in the background. The search runs soon after the start or a snapshot, and then
+//! once a day. Indexes that have lost entries are rebuilt from their tables. A damaged message is fetched
+//! from another node. A damaged page, or a damaged row of an open message, stops the node.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The background part of the store: turns leadership into signals, measures queues, releases unused claims, repairs damage, and
-//! makes the database file smaller.
+//! The background part of the store: turns leadership into signals, measures queues, releases unused claims,
+//! repairs damage, and makes the database file smaller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,11 +16,13 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit when the node stops.
 const SHUTDOWN_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The bounds of the interval between two measurements of the queues. Within them, measuring takes a tenth of the time.
+/// The bounds of the interval between two measurements of the queues. Within them, measuring takes a tenth of
+/// the time.
 const MIN_MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_MEASURE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The interval between two steps that make the database file smaller, and the backoff after a step that failed.
+/// The interval between two steps that make the database file smaller, and the backoff after a step that
+/// failed.
 const SHRINK_INTERVAL: Duration = Duration::from_millis(250);
 const SHRINK_BACKOFF: Duration = Duration::from_secs(10);
 /// New messages soon use this much free space in the file again.
@@ -84,8 +86,9 @@ async fn keep_measuring(inner: &Inner) {
     }
 }
 
-/// Makes the database file smaller while the disk is low, or much of the file is free. Commits do that, too, but slowly, and a node
-/// that refuses messages may have nothing to commit. Once the disk is nearly full, the node writes nothing at all.
+/// Makes the database file smaller while the disk is low, or much of the file is free. Commits do that, too,
+/// but slowly, and a node that refuses messages may have nothing to commit. Once the disk is nearly full, the
+/// node writes nothing at all.
 async fn shrink(inner: &Inner, stop: &CancellationToken) {
     let work = async {
         loop {

@@ -1,7 +1,8 @@
-//! Claims the next message of an ordering key in the entry that settles its head. A key then moves on with each entry, instead of
-//! with every second one.
+//! Claims the next message of an ordering key in the entry that settles its head. A key then moves on with
+//! each entry, instead of with every second one.
 //!
-//! The claim is for the target, not for the key, so a message of the target that has waited longer goes first.
+//! The claim is for the target, not for the key, so a message of the target that has waited longer goes
+//! first.
 
 use std::time::Instant;
 
@@ -14,7 +15,8 @@ use super::{Store, unexpected_reply};
 use crate::sqlite::command::{ClaimDue, Command, Reply};
 use crate::sqlite::feed::Feed;
 
-/// The sizes of the next messages are not known yet. If they average more than this, the dispatcher claims the rest.
+/// The sizes of the next messages are not known yet. If they average more than this, the dispatcher claims
+/// the rest.
 const BYTES_PER_SUCCESSOR: u64 = 16 << 10;
 
 impl Store {

@@ -58,7 +58,8 @@ pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<Attempt, DbError> {
     })
 }
 
-/// The last attempt of each message that has one. Leaves out damaged rows, which a read of their message reports.
+/// The last attempt of each message that has one. Leaves out damaged rows, which a read of their message
+/// reports.
 pub(in crate::sqlite) async fn find_last(
     connection: &mut SqliteConnection,
     ids: &[MessageId],
@@ -122,7 +123,8 @@ pub(in crate::sqlite) async fn erase(
     ERASE.execute(connection, ids, bind_id).await
 }
 
-/// Overwrites an attempt with what another node has. It adds no row: that node may have applied more of the log.
+/// Overwrites an attempt with what another node has. It adds no row: that node may have applied more of the
+/// log.
 pub(in crate::sqlite) async fn overwrite(
     connection: &mut SqliteConnection,
     id: MessageId,

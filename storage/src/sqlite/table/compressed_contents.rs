@@ -1,4 +1,5 @@
-//! The table `compressed_contents`: the content of the messages whose own column `content` is empty, which no JSON is.
+//! The table `compressed_contents`: the content of the messages whose own column `content` is empty, which no
+//! JSON is.
 
 use std::sync::{Arc, LazyLock};
 

@@ -1,7 +1,8 @@
 //! The column `messages.correlation_id`, which exists for its index.
 //!
-//! Each random id would change another page of that index. So since the upgrade to 0.4, a value begins with the *span* of its row: a
-//! range of `seq`. New entries then lie close together, and so do those that retention deletes. A search probes each span.
+//! Each random id would change another page of that index. So since the upgrade to 0.4, a value begins with
+//! the *span* of its row: a range of `seq`. New entries then lie close together, and so do those that
+//! retention deletes. A search probes each span.
 
 use std::sync::Arc;
 
@@ -33,7 +34,8 @@ pub(in crate::sqlite) fn push_condition(query: &mut QueryBuilder<Sqlite>, id: &s
     push_with_id(query, &sql, id);
 }
 
-/// Adds a condition with which the index finds those messages: it lists the id with the prefix of each span, and without one.
+/// Adds a condition with which the index finds those messages: it lists the id with the prefix of each span,
+/// and without one.
 pub(in crate::sqlite) fn push_index_condition<'a>(
     query: &'a mut QueryBuilder<Sqlite>,
     id: &str,

@@ -73,8 +73,8 @@ impl Lease {
     }
 }
 
-/// The position of a message among the open messages of its ordering key. The one with the lowest place is the head, and the
-/// others are behind it. A row that is behind is never due.
+/// The position of a message among the open messages of its ordering key. The one with the lowest place is
+/// the head, and the others are behind it. A row that is behind is never due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::sqlite) struct KeyPosition {
     pub(in crate::sqlite) key: Arc<str>,
@@ -114,8 +114,8 @@ impl DeliveryRow {
         self.position = Some(KeyPosition { key, place, own_due });
     }
 
-    /// Whether it was [made strict](hub_core::message::NewMessage::make_strict). Its extras say so, too, but they may be damaged on
-    /// one node, and this row is checked whenever it is read.
+    /// Whether it was [made strict](hub_core::message::NewMessage::make_strict). Its extras say so, too, but
+    /// they may be damaged on one node, and this row is checked whenever it is read.
     pub(in crate::sqlite) fn is_strict(&self) -> bool {
         self.position.is_some() && self.too_old_at == Timestamp::MAX
     }
@@ -137,8 +137,8 @@ impl DeliveryRow {
         self.expires_at.map_or(self.too_old_at, |expires| expires.min(self.too_old_at))
     }
 
-    /// The checksum over everything that decides what happens to the message; its size does not. Stored checksums must stay
-    /// valid, so a new field may count only when it is set.
+    /// The checksum over everything that decides what happens to the message; its size does not. Stored
+    /// checksums must stay valid, so a new field may count only when it is set.
     pub(in crate::sqlite) fn checksum(&self) -> u32 {
         let Self {
             id,
@@ -317,8 +317,9 @@ impl IndexPosition {
     }
 }
 
-/// Reads the unclaimed rows of a target and a priority by when they are due, without those behind the head of their key. With one
-/// priority, the query scans a part of the index and stops. A sort would read the whole backlog.
+/// Reads the unclaimed rows of a target and a priority by when they are due, without those behind the head of
+/// their key. With one priority, the query scans a part of the index and stops. A sort would read the whole
+/// backlog.
 pub(in crate::sqlite) async fn waiting(
     connection: &mut SqliteConnection,
     target: &ServiceName,

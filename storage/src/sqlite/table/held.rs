@@ -24,7 +24,8 @@ pub(in crate::sqlite) fn select_all() -> String {
     prefixed_list("h", COLUMNS)
 }
 
-/// Needs the `target` and the `ordering_key` of its message, too. If they are damaged, the message counts as one without a key.
+/// Needs the `target` and the `ordering_key` of its message, too. If they are damaged, the message counts as
+/// one without a key.
 pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<HeldMessage, DbError> {
     Ok(HeldMessage {
         id: column::message_id(row, "h.id")?,
@@ -73,7 +74,8 @@ pub(in crate::sqlite) async fn insert(
     INSERT.execute(connection, held, bind).await
 }
 
-/// Inserts the copies that wait for a backfill, each with its place. Needs the schema of version 0.4, unless there are none.
+/// Inserts the copies that wait for a backfill, each with its place. Needs the schema of version 0.4, unless
+/// there are none.
 pub(in crate::sqlite) async fn insert_copies(
     connection: &mut SqliteConnection,
     copies: &[(&NewMessage, i64)],

@@ -31,8 +31,8 @@ pub(in crate::sqlite) fn scoped_key(key: &IdempotencyKey) -> ScopedKey {
     (key.caller.clone(), key.key.clone())
 }
 
-/// A stored idempotency key. Its row holds it twice, so that a damaged row still shows which message it belongs to. All nodes
-/// then judge a repeat alike, and a lone node needs no other node to repair it.
+/// A stored idempotency key. Its row holds it twice, so that a damaged row still shows which message it
+/// belongs to. All nodes then judge a repeat alike, and a lone node needs no other node to repair it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::sqlite) struct KeyRow {
     /// The number of its row in `idempotency_log`; `None` if it is in this table.

@@ -1,5 +1,5 @@
-//! The tables `idempotency_generations` and `idempotency_buckets`: the [index](crate::sqlite::idempotency) of the idempotency keys.
-//! It is made from the keys, so a read leaves out damaged rows instead of failing.
+//! The tables `idempotency_generations` and `idempotency_buckets`: the [index](crate::sqlite::idempotency) of
+//! the idempotency keys. It is made from the keys, so a read leaves out damaged rows instead of failing.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -76,7 +76,8 @@ pub(in crate::sqlite) async fn find_buckets(
     Ok(rows.iter().filter_map(read_bucket).collect())
 }
 
-/// Replaces what is left of a damaged generation. Its own row comes last, so that a crash never leaves one without its buckets.
+/// Replaces what is left of a damaged generation. Its own row comes last, so that a crash never leaves one
+/// without its buckets.
 pub(in crate::sqlite) async fn insert(
     connection: &mut SqliteConnection,
     generation: &Generation,

@@ -1,5 +1,5 @@
-//! The table `idempotency_log`: the idempotency keys since the upgrade to 0.4, in the order in which they were stored and expire. A
-//! row has the `seq` of its message, and the columns of [`idempotency`].
+//! The table `idempotency_log`: the idempotency keys since the upgrade to 0.4, in the order in which they
+//! were stored and expire. A row has the `seq` of its message, and the columns of [`idempotency`].
 
 use std::collections::HashMap;
 use std::ops::{Range, RangeInclusive};
@@ -88,8 +88,8 @@ pub(in crate::sqlite) fn keys(
     rows.map_err(|error| DbError::sql("indexing idempotency keys")(error)).boxed()
 }
 
-/// The last of the first `limit` rows that was stored until `before`. Goes by the second copy of each time, so that a damaged one
-/// does not make this node differ.
+/// The last of the first `limit` rows that was stored until `before`. Goes by the second copy of each time,
+/// so that a damaged one does not make this node differ.
 pub(in crate::sqlite) async fn last_expired(
     connection: &mut SqliteConnection,
     before: Timestamp,

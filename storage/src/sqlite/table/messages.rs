@@ -1,7 +1,8 @@
 //! The table `messages`: what was sent, and how it ended.
 //!
-//! Its columns fall into three groups, and a new one belongs in exactly one of them. A field of [`Message`] goes into
-//! [`MESSAGE_COLUMNS`]. Every statement that inserts, reads, exports or repairs a message then has it.
+//! Its columns fall into three groups, and a new one belongs in exactly one of them. A field of [`Message`]
+//! goes into [`MESSAGE_COLUMNS`]. Every statement that inserts, reads, exports or repairs a message then has
+//! it.
 
 use std::collections::HashSet;
 use std::sync::{Arc, LazyLock};
@@ -40,8 +41,8 @@ const MESSAGE_COLUMNS: &[&str] = &[
     "checksum",
 ];
 
-/// What a [`NewMessage`] has beyond its [`Message`], in the order of [`bind_insert`]. [`overwrite`] can repair such a column
-/// only if a [`Record`] has it.
+/// What a [`NewMessage`] has beyond its [`Message`], in the order of [`bind_insert`]. [`overwrite`] can
+/// repair such a column only if a [`Record`] has it.
 const INTERNAL_COLUMNS: &[&str] = &["correlation_id", "deliver_at", "too_old_at"];
 
 /// The columns that change, in the order of [`bind_update`].
@@ -56,7 +57,8 @@ const STATE_COLUMNS: &[&str] = &[
     "last_request",
 ];
 
-/// The size of a message `m` in its target's backlog, as in [`NewMessage::bytes`]. SQLite finds it without reading the texts.
+/// The size of a message `m` in its target's backlog, as in [`NewMessage::bytes`]. SQLite finds it without
+/// reading the texts.
 pub(in crate::sqlite) fn size() -> String {
     // Damage must not make it negative.
     size_with("max(z.original_bytes, 0)")
@@ -120,7 +122,8 @@ pub(in crate::sqlite) fn read_unchecked(row: &SqliteRow) -> Result<(Message, i64
     Ok((message, column::get(row, "checksum")?))
 }
 
-/// Binds [`MESSAGE_COLUMNS`]. It takes the message by value, because sqlx copies a borrowed text but shares an owned one.
+/// Binds [`MESSAGE_COLUMNS`]. It takes the message by value, because sqlx copies a borrowed text but shares
+/// an owned one.
 fn bind_message(query: Query, message: Message, is_compressed: bool) -> Query {
     let checksum = checksum(&message);
     let Message {
@@ -295,7 +298,8 @@ pub(in crate::sqlite) async fn insert(
     connection: &mut SqliteConnection,
     inserts: &[PendingInsert],
 ) -> Result<(), DbError> {
-    // With `OR FAIL`, SQLite does not copy each page before it changes it. No transaction is committed after a failure.
+    // With `OR FAIL`, SQLite does not copy each page before it changes it. No transaction is committed after
+    // a failure.
     static INSERT: LazyLock<BulkStatement> = LazyLock::new(|| {
         BulkStatement::insert("inserting messages", "INSERT OR FAIL INTO messages", &columns())
     });
@@ -334,8 +338,9 @@ pub(in crate::sqlite) async fn overwrite(
 ) -> sqlx::Result<()> {
     static OVERWRITE_MESSAGE: LazyLock<String> =
         LazyLock::new(|| format!("UPDATE messages SET {} WHERE id = ?", assignments(MESSAGE_COLUMNS)));
-    // A message with a row in `deliveries` is left unchanged: that row holds its status and follows the log. A readable status
-    // that differs from the replica's stays too: the other node may have applied more of the log, or less.
+    // A message with a row in `deliveries` is left unchanged: that row holds its status and follows the log.
+    // A readable status that differs from the replica's stays too: the other node may have applied more of
+    // the log, or less.
     const OVERWRITE_STATE: &str = "UPDATE messages SET status = ?2, processed_at = ?3, retry_count = ?4, dead_reason = ?5, \
          error_message = ?6, deliver_at = ?7 WHERE id = ?1 AND NOT EXISTS (SELECT 1 FROM deliveries d WHERE d.id = ?1) \
          AND EXISTS (SELECT 1 FROM held h WHERE h.id = ?1) = (?2 = 'held') \
@@ -375,7 +380,8 @@ pub(in crate::sqlite) async fn overwrite(
     Ok(())
 }
 
-/// Erases the row of a message. A damaged row loses its texts, too, but keeps its checksum, so that it is still repaired.
+/// Erases the row of a message. A damaged row loses its texts, too, but keeps its checksum, so that it is
+/// still repaired.
 pub(in crate::sqlite) async fn erase(
     connection: &mut SqliteConnection,
     id: MessageId,
@@ -402,7 +408,8 @@ pub(in crate::sqlite) async fn erase(
     update.execute(connection).await.map(drop).map_err(DbError::sql(during))
 }
 
-/// What the state machine needs of a message: the columns that change, and those from which it makes a delivery row.
+/// What the state machine needs of a message: the columns that change, and those from which it makes a
+/// delivery row.
 #[derive(Clone, Debug)]
 pub(in crate::sqlite) struct MessageState {
     pub(in crate::sqlite) target: ServiceName,
@@ -418,8 +425,8 @@ pub(in crate::sqlite) struct MessageState {
     pub(in crate::sqlite) dead_reason: Option<Arc<str>>,
     pub(in crate::sqlite) error: Option<Arc<str>>,
     pub(in crate::sqlite) last_request: Option<Uuid>,
-    /// The size of the message. For a stored message it is known only if it is held or a dead letter, because these may still
-    /// be delivered.
+    /// The size of the message. For a stored message it is known only if it is held or a dead letter, because
+    /// these may still be delivered.
     pub(in crate::sqlite) bytes: u64,
     /// Known in the same cases as `bytes`.
     pub(in crate::sqlite) ordering_key: Option<Arc<str>>,
@@ -489,12 +496,14 @@ pub(in crate::sqlite) fn readable_id(row: &SqliteRow) -> Option<MessageId> {
     column::message_id(row, "id").ok()
 }
 
-/// The messages `m` that had finished at `?1`. One that locks its key is left out, because only its ack ends the lock early.
+/// The messages `m` that had finished at `?1`. One that locks its key is left out, because only its ack ends
+/// the lock early.
 pub(in crate::sqlite) const SELECT_PRUNABLE: &str = "SELECT m.seq AS seq, m.id AS id FROM messages m INDEXED BY messages_final \
      WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') AND m.processed_at <= ?1 \
      AND m.id NOT IN (SELECT id FROM key_locks)";
 
-/// False if `m` is the copy of an unfinished publication. If it were deleted, a repeated fan-out would store it again.
+/// False if `m` is the copy of an unfinished publication. If it were deleted, a repeated fan-out would store
+/// it again.
 pub(in crate::sqlite) const PUBLICATION_IS_FINISHED: &str = "CASE WHEN json_valid(m.extras) THEN NOT EXISTS \
      (SELECT 1 FROM messages p INDEXED BY messages_id WHERE p.id = unhex(m.extras ->> 'publication_id', '-') \
       AND p.status NOT IN ('delivered', 'cancelled', 'expired', 'discarded')) ELSE true END";

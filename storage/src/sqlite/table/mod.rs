@@ -1,12 +1,15 @@
 //! One module for each table: its columns, and how a row is bound to a statement and read from a result.
 //!
-//! Statements take their columns from these lists. A `bind` function binds in the order of its list, and takes its value apart
-//! without `..`, so that a new field does not compile until it is stored. A `read` function reads by name.
+//! Statements take their columns from these lists. A `bind` function binds in the order of its list, and
+//! takes its value apart without `..`, so that a new field does not compile until it is stored. A `read`
+//! function reads by name.
 //!
-//! To add a column, write a migration, add the column to the list of its table, and follow the compiler. But SQLite reads a whole
-//! `STRICT` table to add a column. So a table that grows with history gets a new table beside it instead.
+//! To add a column, write a migration, add the column to the list of its table, and follow the compiler. But
+//! SQLite reads a whole `STRICT` table to add a column. So a table that grows with history gets a new table
+//! beside it instead.
 //!
-//! Write a limit as `LIMIT +?` in any statement. With a bare parameter, SQLite compiles the statement again for each run.
+//! Write a limit as `LIMIT +?` in any statement. With a bare parameter, SQLite compiles the statement again
+//! for each run.
 
 pub(super) mod archive;
 pub(super) mod attempts;

@@ -1,5 +1,6 @@
-//! The table `pending_compaction`: since when the file may hold erased content. It describes the file, not the replicated state, so
-//! each node clears it by itself, and a snapshot carries it along with the file's unused space.
+//! The table `pending_compaction`: since when the file may hold erased content. It describes the file, not
+//! the replicated state, so each node clears it by itself, and a snapshot carries it along with the file's
+//! unused space.
 
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;

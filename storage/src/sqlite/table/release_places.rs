@@ -1,4 +1,5 @@
-//! The table `release_places`: where held messages joined their ordering keys. For other messages, that is their `seq`.
+//! The table `release_places`: where held messages joined their ordering keys. For other messages, that is
+//! their `seq`.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;

@@ -1,4 +1,5 @@
-//! The table `retention`: one row with what the log has said about retention. It exists from the first such entry on.
+//! The table `retention`: one row with what the log has said about retention. It exists from the first such
+//! entry on.
 
 use std::time::Duration;
 

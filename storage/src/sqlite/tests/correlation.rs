@@ -27,7 +27,8 @@ async fn skip_to(machine: SqliteMachine, folder: &Path, next_seq: i64) -> Sqlite
     open(folder).await.unwrap()
 }
 
-/// Messages from 10, 20, 30 and 40 on. Those from 30 on were stored last, as happens with ids from a slow clock.
+/// Messages from 10, 20, 30 and 40 on. Those from 30 on were stored last, as happens with ids from a slow
+/// clock.
 async fn filled(folder: &Path) -> SqliteMachine {
     let mut machine = open(folder).await.unwrap();
     add(&mut machine, 10).await;

@@ -475,7 +475,8 @@ async fn stored_columns(machine: &SqliteMachine, seq: i64) -> Vec<(String, Strin
     columns
 }
 
-/// A new column fails here until a repair restores it, or until it is listed as one that a replica does not have.
+/// A new column fails here until a repair restores it, or until it is listed as one that a replica does not
+/// have.
 #[tokio::test]
 async fn a_replica_restores_every_column_that_it_has() {
     let folder = tempfile::tempdir().unwrap();

@@ -147,8 +147,9 @@ async fn readers_that_wait_together_share_one_commit() {
     let mut machine = open(folder.path()).await.unwrap();
     apply(&mut machine, 1..=1).await;
     let writer = machine.writer().clone();
-    // The lock is fair: the first reader commits, an entry is applied, and then it is the second reader's turn.
-    // The entry's message has an older id, so it is looked up in the database, and waits for the commit.
+    // The lock is fair: the first reader commits, an entry is applied, and then it is the second reader's
+    // turn. The entry's message has an older id, so it is looked up in the database, and waits for the
+    // commit.
     let (first, (), second) =
         futures::join!(writer.make_visible(), insert(&mut machine, entry(0)), writer.make_visible());
     first.and(second).unwrap();

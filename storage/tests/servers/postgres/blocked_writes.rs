@@ -1,5 +1,5 @@
-//! Tests of servers that answer but cannot write: messages are refused quickly with the cause, and accepted again
-//! automatically.
+//! Tests of servers that answer but cannot write: messages are refused quickly with the cause, and accepted
+//! again automatically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use sqlx::{Connection, Executor};
 use super::harness::{LEASE, Node, TestDatabase, advance, deadline, service, wait_until};
 use super::multi_node::delivered;
 
-/// No call may hang for longer, even on a loaded machine. Messages have a deadline of one minute here, so it is not the
-/// deadline that ends the call.
+/// No call may hang for longer, even on a loaded machine. Messages have a deadline of one minute here, so it
+/// is not the deadline that ends the call.
 const MAX_CALL_DURATION: Duration = Duration::from_secs(10);
 
 async fn send(node: &Node) -> (NewMessage, Result<(), StoreError>) {

@@ -1,5 +1,6 @@
-//! Tests with clocks that disagree: the database's clock is wrong, or the cluster's time is ahead of the true date because the
-//! cluster was founded with a wrong clock. Durations stay right, and so do the times that the store returns.
+//! Tests with clocks that disagree: the database's clock is wrong, or the cluster's time is ahead of the true
+//! date because the cluster was founded with a wrong clock. Durations stay right, and so do the times that
+//! the store returns.
 
 use std::cell::Cell;
 use std::sync::Arc;

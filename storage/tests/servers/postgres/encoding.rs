@@ -1,4 +1,5 @@
-//! Tests with a database whose encoding lacks characters. Earlier versions accepted such a database, so it may be in use.
+//! Tests with a database whose encoding lacks characters. Earlier versions accepted such a database, so it
+//! may be in use.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Tests of connections that break, and of servers that go away or stop writing: no acknowledged message is lost, nothing is
-//! written twice, and an uncertain outcome is reported as unknown.
+//! Tests of connections that break, and of servers that go away or stop writing: no acknowledged message is
+//! lost, nothing is written twice, and an uncertain outcome is reported as unknown.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -33,8 +33,8 @@ async fn stored(db: &TestDatabase) -> HashSet<Uuid> {
     ids.unwrap().into_iter().collect()
 }
 
-/// Sends until `done`. Returns the ids that were acknowledged, those whose outcome is unknown, and those that were certainly
-/// refused.
+/// Sends until `done`. Returns the ids that were acknowledged, those whose outcome is unknown, and those that
+/// were certainly refused.
 async fn send(node: &Node, done: &tokio_util::sync::CancellationToken) -> [Vec<Uuid>; 3] {
     let mut outcomes = [Vec::new(), Vec::new(), Vec::new()];
     while !done.is_cancelled() {
@@ -185,7 +185,8 @@ async fn an_outcome_that_nobody_can_tell_is_unknown_and_its_claim_is_given_back(
     let (message, result) = accept_unanswered(&db, &proxy, &node, Some(Duration::from_secs(6))).await;
     assert!(matches!(result, Err(StoreError::Unknown(_))), "{result:?}");
     assert_eq!(node.slots.free(&service("target")), 1, "the slot is free");
-    // The node now knows that nothing can be sent, so it refuses the next message without waiting for the deadline.
+    // The node now knows that nothing can be sent, so it refuses the next message without waiting for the
+    // deadline.
     let refused = tokio::time::timeout(Duration::from_secs(50), node.accept(node.message("target"))).await;
     let refused = refused.expect("it does not wait for the deadline");
     assert!(matches!(refused, Err(StoreError::Unavailable { retryable: true, .. })), "{refused:?}");
@@ -436,7 +437,8 @@ async fn held_messages_of_which_a_part_is_released_are_not_called_unchanged() {
          CREATE TRIGGER fails BEFORE UPDATE ON messages FOR EACH ROW EXECUTE FUNCTION fail()",
     )
     .await;
-    // More messages than fit into one statement. Only the last one needs an update of `messages`, which fails.
+    // More messages than fit into one statement. Only the last one needs an update of `messages`, which
+    // fails.
     let mut ends = vec![(held[0], HoldResolution::Release)];
     ends.extend((1_000..2_000).map(|id| (MessageId(Uuid::from_u128(id)), HoldResolution::Release)));
     ends.push((held[1], HoldResolution::Drop { reason: "rolled_back" }));

@@ -242,8 +242,8 @@ pub(crate) async fn wait_until<F: Future<Output = bool>>(what: &str, mut holds: 
     }
 }
 
-/// Advances the test's clock, and the database's with it. The database's goes first: the store looks for expired leases once
-/// after each step of the test's clock, and must find them then.
+/// Advances the test's clock, and the database's with it. The database's goes first: the store looks for
+/// expired leases once after each step of the test's clock, and must find them then.
 pub(crate) async fn advance(db: &TestDatabase, clock: &ManualClock, by: Duration) {
     db.set_clock(clock.now().plus(by)).await;
     clock.advance(by);

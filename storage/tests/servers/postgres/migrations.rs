@@ -1,4 +1,5 @@
-//! The databases of all releases are adopted and upgraded, also beside nodes of other versions and after a crash.
+//! The databases of all releases are adopted and upgraded, also beside nodes of other versions and after a
+//! crash.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Tests of the message store on real PostgreSQL servers: the conformance suite, faults, several hubs, wrong clocks, and daily
-//! partitions.
+//! Tests of the message store on real PostgreSQL servers: the conformance suite, faults, several hubs, wrong
+//! clocks, and daily partitions.
 
 mod blocked_writes;
 mod breaker_projection;

@@ -1,7 +1,8 @@
-//! Tests that every statement finds its rows by a suitable index, whatever the tables looked like when the plan was made.
+//! Tests that every statement finds its rows by a suitable index, whatever the tables looked like when the
+//! plan was made.
 //!
-//! Each connection makes its plans once. A plan that scans all waiting rows is fast while there are none, and stops delivery once
-//! there are many.
+//! Each connection makes its plans once. A plan that scans all waiting rows is fast while there are none, and
+//! stops delivery once there are many.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use secrecy::SecretString;
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, raw_sql};
 
-/// Statements that may scan a whole index: they need all its rows, or only the first. `deliveries_lease` has no waiting rows.
+/// Statements that may scan a whole index: they need all its rows, or only the first. `deliveries_lease` has
+/// no waiting rows.
 const ALLOWED_FULL_SCANS: [(&str, &str); 4] = [
     ("subtract unscheduled", "deliveries_lease"),
     ("pending publishes", "deliveries_publish"),

@@ -13,7 +13,8 @@ use tokio::task::JoinHandle;
 /// What the proxy does from now on.
 #[derive(Default)]
 struct FaultPlan {
-    /// After a statement that contains this, the proxy closes both connections instead of passing on the answer.
+    /// After a statement that contains this, the proxy closes both connections instead of passing on the
+    /// answer.
     needle: Mutex<Option<Vec<u8>>>,
     /// Does not pass on the statement either.
     swallow: AtomicBool,
@@ -69,15 +70,15 @@ impl Proxy {
         &self.url
     }
 
-    /// Closes the connection when the server answers the next statement that contains `needle`. With `stay_down`, refuses new
-    /// connections after that.
+    /// Closes the connection when the server answers the next statement that contains `needle`. With
+    /// `stay_down`, refuses new connections after that.
     pub(crate) fn cut_response_to(&self, needle: &str, stay_down: bool) {
         self.plan.stay_down.store(stay_down, Ordering::SeqCst);
         *self.plan.needle.lock() = Some(needle.as_bytes().to_vec());
     }
 
-    /// Closes the connection before the next statement that contains `needle` reaches the server. Refuses new connections after
-    /// that.
+    /// Closes the connection before the next statement that contains `needle` reaches the server. Refuses new
+    /// connections after that.
     pub(crate) fn cut_before(&self, needle: &str) {
         self.plan.swallow.store(true, Ordering::SeqCst);
         self.cut_response_to(needle, true);

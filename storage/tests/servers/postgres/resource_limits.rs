@@ -1,4 +1,5 @@
-//! Tests of servers with little room: for connections, for abandoned statements, and for the locks of many partitions.
+//! Tests of servers with little room: for connections, for abandoned statements, and for the locks of many
+//! partitions.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use sqlx::{Connection, Executor};
 
 use super::harness::{Node, TestDatabase, deadline, service, wait_until};
 
-/// Sends `count` messages, 20 at a time. The server may refuse the node only until the first message is accepted.
+/// Sends `count` messages, 20 at a time. The server may refuse the node only until the first message is
+/// accepted.
 async fn send(node: &Node, count: usize) {
     wait_until("the node has a connection", || async {
         match node.accept(node.message("target")).await {

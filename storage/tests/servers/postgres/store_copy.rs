@@ -1,5 +1,5 @@
-//! An embedded store is copied into a database: everything is there, once, however often the copy was interrupted, and what
-//! does not belong together is refused.
+//! An embedded store is copied into a database: everything is there, once, however often the copy was
+//! interrupted, and what does not belong together is refused.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Tests of the transaction projection: its rows are written once per state and never replaced by older ones, and open ones are removed
-//! when the transaction no longer exists.
+//! Tests of the transaction projection: its rows are written once per state and never replaced by older ones,
+//! and open ones are removed when the transaction no longer exists.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -26,7 +26,8 @@ const CLAIMABLE: &str = "SELECT count(*) FROM deliveries WHERE target = $1 AND o
 const AWAIT_LEASE_SCAN: &str =
     "SELECT id FROM deliveries WHERE owner IS NOT NULL AND lease_end <= hub_now() FOR UPDATE";
 
-/// A node's queue that waits for messages in transit. The suite expects messages immediately, but a broker takes a moment.
+/// A node's queue that waits for messages in transit. The suite expects messages immediately, but a broker
+/// takes a moment.
 struct WaitingQueue {
     queue: Queue,
     state: QueueState,

@@ -1,5 +1,5 @@
-//! Tests with failing brokers: they close connections, lose queues, restart, lose all data, or run out of memory. No message
-//! is lost.
+//! Tests with failing brokers: they close connections, lose queues, restart, lose all data, or run out of
+//! memory. No message is lost.
 
 use hub_core::port::{Clock, DeliveryQueue, FreeSlots};
 use hub_storage::rabbitmq::admin::Admin;

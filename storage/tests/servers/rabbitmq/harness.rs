@@ -1,4 +1,5 @@
-//! The store and broker parts of a hub, with a dispatcher that delivers everything it gets, and the database behind them.
+//! The store and broker parts of a hub, with a dispatcher that delivers everything it gets, and the database
+//! behind them.
 
 use std::collections::HashSet;
 use std::sync::Arc;

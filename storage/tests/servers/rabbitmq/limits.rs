@@ -1,4 +1,5 @@
-//! Tests with brokers that answer but do not let a hub use all of its queues: the hub reports this, and delivers the rest.
+//! Tests with brokers that answer but do not let a hub use all of its queues: the hub reports this, and
+//! delivers the rest.
 
 use hub_core::id::RequestId;
 use hub_storage::rabbitmq::admin::Admin;
@@ -82,8 +83,8 @@ mod extended {
         hub.stop().await;
     }
 
-    /// A queue whose leader is frozen behaves like one that has lost its majority: the broker reports that it exists and is
-    /// empty, confirms nothing, and closes the connection of any consumer.
+    /// A queue whose leader is frozen behaves like one that has lost its majority: the broker reports that it
+    /// exists and is empty, confirms nothing, and closes the connection of any consumer.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_queue_that_does_not_answer_is_named_and_stops_no_delivery() {
         let database = database().await;

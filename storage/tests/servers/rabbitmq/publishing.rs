@@ -158,8 +158,8 @@ async fn a_full_queue_refuses_messages_from_a_node_that_believes_it_has_room() {
     let end = deadline();
     while two.metric("refused_total") == 0 {
         assert!(RealClock.instant() < end, "never refused: the queue takes all");
-        // This is what the node would believe if it had checked before the other one published. The queue's limit is not
-        // exact.
+        // This is what the node would believe if it had checked before the other one published. The queue's
+        // limit is not exact.
         two.state.set_depth(&service("target"), 0);
         ids.extend(two.accept("target", 50).await);
         tokio::time::sleep(Duration::from_millis(50)).await;

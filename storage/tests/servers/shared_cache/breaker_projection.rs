@@ -1,4 +1,5 @@
-//! Tests of the breaker projection in Redis: the conformance suite, the messages on the channel, and lost data.
+//! Tests of the breaker projection in Redis: the conformance suite, the messages on the channel, and lost
+//! data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -161,8 +162,8 @@ async fn each_breaker_transition_is_published_once_across_leader_changes() {
     one.finish(None, 10, deadline()).await.unwrap();
     one.write(vec![with_transitions("a", &[4, 5, 6, 7])], 11, deadline()).await.unwrap();
     assert_eq!((subscriber.next().await, subscriber.next().await), (named(6), named(7)));
-    // This node dies before it has finished. The next one publishes what is new to the projection, including transitions of new
-    // breakers.
+    // This node dies before it has finished. The next one publishes what is new to the projection, including
+    // transitions of new breakers.
     other
         .write(vec![with_transitions("a", &[4, 5, 6, 7, 8]), with_transitions("b", &[13])], 13, deadline())
         .await

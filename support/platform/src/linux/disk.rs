@@ -12,7 +12,8 @@ use crate::FileSystem;
 const TMPFS: u64 = 0x0102_1994;
 const RAMFS: u64 = 0x8584_58f6;
 
-/// Opens a file for writes that bypass the page cache. They must be aligned to sectors, and still need a sync.
+/// Opens a file for writes that bypass the page cache. They must be aligned to sectors, and still need a
+/// sync.
 ///
 /// # Errors
 /// The file cannot be opened, or the system has no such writes.
@@ -67,7 +68,8 @@ struct Mount<'a> {
     device: &'a str,
 }
 
-/// The mount with the longest path that contains `path`. Of several mounts at the same path, the last one hides the others.
+/// The mount with the longest path that contains `path`. Of several mounts at the same path, the last one
+/// hides the others.
 fn find_mount<'a>(mounts: &'a str, path: &Path) -> Option<Mount<'a>> {
     let containing = mounts.lines().filter_map(parse_mount).filter(|mount| path.starts_with(mount.at));
     containing.max_by_key(|mount| mount.at.len())

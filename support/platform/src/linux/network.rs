@@ -32,7 +32,8 @@ fn parse_interface(line: &str) -> Option<InterfaceTraffic> {
     Some(InterfaceTraffic { name: name.trim().to_owned(), received, sent })
 }
 
-/// Who listens at an address or at all addresses of its port; `None` if nobody does, or the system does not say.
+/// Who listens at an address or at all addresses of its port; `None` if nobody does, or the system does not
+/// say.
 #[must_use]
 pub fn port_owner(address: SocketAddr) -> Option<PortOwner> {
     let socket = tcp().into_iter().chain(tcp6()).flatten().find(|socket| conflicts(socket, address))?;

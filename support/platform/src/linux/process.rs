@@ -59,7 +59,8 @@ pub fn kill_with_parent() -> io::Result<()> {
     Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
 }
 
-/// Whether this process ignores SIGHUP, as after `nohup`. A handler changes that, so ask before you install one.
+/// Whether this process ignores SIGHUP, as after `nohup`. A handler changes that, so ask before you install
+/// one.
 #[must_use]
 pub fn ignores_hangup() -> bool {
     status_ignores_hangup(&std::fs::read_to_string("/proc/self/status").unwrap_or_default())

@@ -1,5 +1,5 @@
-//! Nodes with their own windows and one shared record, in steps of a millisecond: how fast all nodes know of an outage, how many
-//! log entries it costs, and that one node's bad network affects only that node.
+//! Nodes with their own windows and one shared record, in steps of a millisecond: how fast all nodes know of
+//! an outage, how many log entries it costs, and that one node's bad network affects only that node.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
 struct Setup {
-    /// For each node: milliseconds between two calls (`None`: no traffic), milliseconds until a proposal of the node is
-    /// applied, and how far its clock is off the leader's.
+    /// For each node: milliseconds between two calls (`None`: no traffic), milliseconds until a proposal of
+    /// the node is applied, and how far its clock is off the leader's.
     nodes: Vec<(Option<i64>, i64, i64)>,
     /// How long a call takes.
     call: i64,
@@ -267,7 +267,8 @@ fn the_check_catches_a_timer_that_oversleeps() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-    /// An outage is known everywhere in time, and costs few entries. It ends with probes, and deliveries flow again.
+    /// An outage is known everywhere in time, and costs few entries. It ends with probes, and deliveries flow
+    /// again.
     #[test]
     fn an_outage_is_known_fast_and_cheaply_and_ends(setup in setup(), before in 1_i64..400) {
         let mut world = World::new(setup);
@@ -302,7 +303,8 @@ proptest! {
         }
     }
 
-    /// One node's network is cut: the node stops by itself, the breaker stays closed, and the others carry the load.
+    /// One node's network is cut: the node stops by itself, the breaker stays closed, and the others carry
+    /// the load.
     #[test]
     fn one_node_with_a_broken_network_does_not_open_the_breaker(setup in setup(), which in any::<prop::sample::Index>(), before in 1_i64..400) {
         let traffic = setup.nodes.iter().filter(|(period, ..)| period.is_some()).count();
@@ -334,7 +336,8 @@ proptest! {
         prop_assert!(!world.record.has_vote_of(world.nodes[bad].id));
     }
 
-    /// Two of five networks fail, one after the other: the three nodes that see successes outvote the two that do not.
+    /// Two of five networks fail, one after the other: the three nodes that see successes outvote the two
+    /// that do not.
     #[test]
     fn two_of_five_nodes_with_broken_networks_do_not_open_the_breaker(
         nodes in prop::collection::vec((2_i64..20, 1_i64..25, -2_000_i64..2_000), 5),

@@ -61,8 +61,8 @@ fn gate(local: &LocalBreaker, record: &Record, quorum: bool, millis: i64) -> Gat
     local.gate(Some(record), ME, quorum, &CONFIG, at(millis))
 }
 
-/// A closed record with failure reports. Each names its node, when it was made, and since when the node has seen failures.
-/// `decide_at` is when the votes are counted.
+/// A closed record with failure reports. Each names its node, when it was made, and since when the node has
+/// seen failures. `decide_at` is when the votes are counted.
 fn with_failure_reports(votes: &[(u64, i64, i64)], decide_at: Option<i64>) -> Record {
     let counts = Counts { calls: 3, failures: 3, slow: 0, consecutive: 3 };
     let vote = |said: i64, since: i64| Vote {

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// `(reset, threshold, window, min_calls, permille, success, max_open)`, times in milliseconds. Slow calls do not count.
+/// `(reset, threshold, window, min_calls, permille, success, max_open)`, times in milliseconds. Slow calls do
+/// not count.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Settings {
     pub(crate) reset: i64,
@@ -25,8 +26,8 @@ pub(crate) enum Opinion {
 /// `(calls, failures, consecutive)`.
 pub(crate) type Numbers = (u32, u32, u32);
 
-/// What a node reports, the calls it rests on, the ages of the newest success and failure, and how long the target asked
-/// callers to wait.
+/// What a node reports, the calls it rests on, the ages of the newest success and failure, and how long the
+/// target asked callers to wait.
 pub(crate) type ModelReport = (Opinion, Numbers, (Option<i64>, Option<i64>), Option<i64>);
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -213,8 +213,8 @@ impl Harness {
         self.machine.state().breakers.get(&service()).map(|record| (**record).clone()).unwrap_or_default()
     }
 
-    /// The machine's epoch and the model's. Before the record has changed, 0 is valid too: the asking node may not know the
-    /// record.
+    /// The machine's epoch and the model's. Before the record has changed, 0 is valid too: the asking node
+    /// may not know the record.
     fn epoch(&self, epoch: Epoch) -> (u64, u64) {
         let now = self.plain.epoch;
         let plain = match epoch {

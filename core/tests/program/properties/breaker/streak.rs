@@ -1,4 +1,5 @@
-//! One message is not the service: which failures make a node call a target unhealthy, and when it tells the cluster.
+//! One message is not the service: which failures make a node call a target unhealthy, and when it tells the
+//! cluster.
 
 use std::time::Duration;
 
@@ -288,7 +289,8 @@ fn a_401_for_one_message_among_successes_uses_its_retries_and_leaves_the_breaker
     assert!(!node.opens());
 }
 
-/// Two of three nodes get only these answers, while the third delivers. Returns the record after the count, and the first node.
+/// Two of three nodes get only these answers, while the third delivers. Returns the record after the count,
+/// and the first node.
 fn two_against_one(answer: &TargetResponse, discounts_ambiguous: bool) -> (Record, Node) {
     let mut nodes = [Node::new(), Node::new(), Node::new()];
     nodes[0].attempt_new(5, answer);

@@ -1,5 +1,5 @@
-//! Compares transactions in the control machine with a reference model, entry by entry, while owners, operators and participants
-//! act and leaders change.
+//! Compares transactions in the control machine with a reference model, entry by entry, while owners,
+//! operators and participants act and leaders change.
 
 mod convert;
 mod harness;

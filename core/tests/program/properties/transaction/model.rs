@@ -1,4 +1,5 @@
-//! The reference model: transactions as the contract describes them, in small numbers. It shares no code with the hub.
+//! The reference model: transactions as the contract describes them, in small numbers. It shares no code with
+//! the hub.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -198,7 +199,8 @@ impl Tx {
         self.changed(at);
     }
 
-    /// Call this after every change: notes the term, and ends the transaction once nobody has to be told any more.
+    /// Call this after every change: notes the term, and ends the transaction once nobody has to be told any
+    /// more.
     fn changed(&mut self, at: EntryContext) {
         self.epoch = at.term;
         let waits = self.branches.iter().any(Self::waits_for);

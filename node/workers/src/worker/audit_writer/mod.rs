@@ -1,8 +1,9 @@
-//! The audit writer: on the node that leads `control`, it records operator actions on breakers, and the start and the end of jobs.
+//! The audit writer: on the node that leads `control`, it records operator actions on breakers, and the start
+//! and the end of jobs.
 //!
-//! The replicated records say who changed a breaker, so nothing depends on the process that received the request: if it dies
-//! right after the change is in the log, the leader records it, and a new leader goes through all records once. The same
-//! change has the same id wherever it is recorded, and is written once.
+//! The replicated records say who changed a breaker, so nothing depends on the process that received the
+//! request: if it dies right after the change is in the log, the leader records it, and a new leader goes
+//! through all records once. The same change has the same id wherever it is recorded, and is written once.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -23,7 +23,8 @@ pub struct EarlierAttempts<'a> {
     pub was_unreadable: bool,
 }
 
-/// A delivery that its breaker let through. It either ends with a result or is dropped because it did not take place.
+/// A delivery that its breaker let through. It either ends with a result or is dropped because it did not
+/// take place.
 #[must_use = "the call counts as cancelled once its guard is dropped"]
 pub struct CallGuard {
     shared: Arc<Shared>,
@@ -87,8 +88,9 @@ impl CallGuard {
         }
     }
 
-    /// Whether it may go to an instance that perhaps does not work. A probe may not, and a retry only if the message was unreadable:
-    /// that instance may be the only one that can read it, and no new message may come to try it.
+    /// Whether it may go to an instance that perhaps does not work. A probe may not, and a retry only if the
+    /// message was unreadable: that instance may be the only one that can read it, and no new message may
+    /// come to try it.
     pub(super) fn allows_trial(&self, earlier: EarlierAttempts<'_>) -> bool {
         self.in_flight.as_ref().is_some_and(|in_flight| {
             let is_first = !in_flight.is_retry && earlier.failed.is_empty();
@@ -101,14 +103,15 @@ impl CallGuard {
         self.instance_call.get_or_init(instance_call);
     }
 
-    /// Records that the call about `subject` has failed ambiguously. Call this before you finish, with the evidence that follows
-    /// from the result.
+    /// Records that the call about `subject` has failed ambiguously. Call this before you finish, with the
+    /// evidence that follows from the result.
     #[must_use]
     pub fn record_ambiguous(&self, service: &Service, subject: &CallSubject) -> Recurrence {
         self.shared.with(service, |_, target, _| target.local.record_ambiguous(subject))
     }
 
-    /// Records the result. Returns when the message may be tried again, if the target's other messages should go first.
+    /// Records the result. Returns when the message may be tried again, if the target's other messages should
+    /// go first.
     pub fn finish(self, call: &CallSample) -> Option<Timestamp> {
         self.finish_with(call, CallDetails::of(call))
     }
@@ -119,8 +122,8 @@ impl CallGuard {
         self.shared.finish(&self.service, &in_flight, self.instance_call.get(), call, details)
     }
 
-    /// Records the result of a call that repeats one whose failure was counted. If it fails as well, that counts only for the
-    /// instance, unless the call was a probe or a trial.
+    /// Records the result of a call that repeats one whose failure was counted. If it fails as well, that
+    /// counts only for the instance, unless the call was a probe or a trial.
     pub fn finish_repeat(self, call: &CallSample) -> Option<Timestamp> {
         let is_normal =
             self.in_flight.as_ref().is_some_and(|in_flight| in_flight.started.permit == CallPermit::Normal);

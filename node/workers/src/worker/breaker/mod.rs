@@ -1,8 +1,8 @@
-//! Circuit breakers on this node: what it observes of its targets, whether it may call them, what it reports to the cluster,
-//! and, while it leads, the timer of all breakers.
+//! Circuit breakers on this node: what it observes of its targets, whether it may call them, what it reports
+//! to the cluster, and, while it leads, the timer of all breakers.
 //!
-//! `table` keeps the observations, decides without waiting for anybody, and chooses instances. `guard` is a delivery that it let
-//! through. `worker` reports to the cluster and runs the timer, and `metrics` counts.
+//! `table` keeps the observations, decides without waiting for anybody, and chooses instances. `guard` is a
+//! delivery that it let through. `worker` reports to the cluster and runs the timer, and `metrics` counts.
 
 mod guard;
 mod metrics;

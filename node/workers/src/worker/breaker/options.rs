@@ -16,7 +16,8 @@ use crate::worker::Registry;
 /// Settings of breakers.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The defaults that the cluster should use, and notification of their changes. Those of the leader apply.
+    /// The defaults that the cluster should use, and notification of their changes. Those of the leader
+    /// apply.
     pub defaults: watch::Receiver<Config>,
     /// Whether every node delivers; the nodes then share the retries that a target gets.
     pub all_deliver: bool,

@@ -1,5 +1,5 @@
-//! What this node observes of each target, and whether it may call it now. Every delivery comes here twice, so nothing here
-//! waits, and nothing is reported while there are no failures.
+//! What this node observes of each target, and whether it may call it now. Every delivery comes here twice,
+//! so nothing here waits, and nothing is reported while there are no failures.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -94,7 +94,8 @@ pub(super) struct Target {
     outliers: OutlierDetector,
     /// Whether it had several instances.
     has_multiple_instances: bool,
-    /// The last epoch of the record that was applied, and the epoch of the latest override that resumed deliveries.
+    /// The last epoch of the record that was applied, and the epoch of the latest override that resumed
+    /// deliveries.
     epoch: u64,
     resumed_epoch: u64,
     pub(super) limiter: Limiter,
@@ -134,7 +135,8 @@ impl Target {
         }
     }
 
-    /// What a call proves for the breaker. A 503 proves no outage if earlier calls, or those of other nodes, may occupy all workers.
+    /// What a call proves for the breaker. A 503 proves no outage if earlier calls, or those of other nodes,
+    /// may occupy all workers.
     fn weigh(
         &self,
         call: &CallSample,
@@ -149,14 +151,16 @@ impl Target {
         if details.load == LoadSignal::Rejected && may_be_full { Evidence::Ambiguous } else { call.evidence }
     }
 
-    /// How long it may take until a call succeeds, on any node, if the target is healthy in spite of this result.
+    /// How long it may take until a call succeeds, on any node, if the target is healthy in spite of this
+    /// result.
     fn time_to_success(&self, load: LoadSignal, context: &TargetContext<'_>) -> Duration {
         let peak = self.limiter.peak_latency();
         if load != LoadSignal::Rejected || context.nodes <= 1 {
             return peak.unwrap_or_default();
         }
 
-        // Other nodes may just have taken all workers. A node that has never had one knows only that their calls time out.
+        // Other nodes may just have taken all workers. A node that has never had one knows only that their
+        // calls time out.
         peak.map_or_else(|| self.limiter.timeout().min(context.config.window()), |peak| peak * 2)
     }
 
@@ -241,8 +245,8 @@ impl Handle {
         in_flight.map(|in_flight| CallGuard::new(self.shared(), service.name.clone(), in_flight))
     }
 
-    /// How many calls at a time a participant may get right after its breaker has closed; `None` if that was longer ago than the
-    /// breaker's `reset_timeout`.
+    /// How many calls at a time a participant may get right after its breaker has closed; `None` if that was
+    /// longer ago than the breaker's `reset_timeout`.
     #[must_use]
     pub fn slow_start(&self, service: &Service) -> Option<u16> {
         self.0.with(service, |_, target, context| {
@@ -254,7 +258,8 @@ impl Handle {
         })
     }
 
-    /// Reserves a retry in the budget. Returns how long it has to wait at least, because of the target's other retries.
+    /// Reserves a retry in the budget. Returns how long it has to wait at least, because of the target's
+    /// other retries.
     #[must_use]
     pub fn reserve_retry(&self, service: &Service) -> Duration {
         let wait = self.0.with(service, |shared, target, context| {
@@ -276,7 +281,8 @@ impl Handle {
         self.0.wake_worker.notify_one();
     }
 
-    /// Chooses the instance for a delivery. Without `guard`, the call bypasses the breaker and may go to any instance.
+    /// Chooses the instance for a delivery. Without `guard`, the call bypasses the breaker and may go to any
+    /// instance.
     pub fn choose_instance<'a>(
         &self,
         service: &'a Service,
@@ -501,7 +507,8 @@ impl Shared {
         if let LoadSignal::Completed(took) = details.load {
             target.handler_time.record(took);
         }
-        // At the end of the call: thousands that begin together would overflow the budget before any of them needs it.
+        // At the end of the call: thousands that begin together would overflow the budget before any of them
+        // needs it.
         if !in_flight.is_retry {
             target.budget.first_attempt(self.nanos());
         }
@@ -541,7 +548,8 @@ impl Shared {
         if finished.verdict_change.is_some() || permit != CallPermit::Normal {
             self.wake_worker.notify_one();
         }
-        // A delivery that was already in progress may have corrected the verdict. Waiting messages then need no trial.
+        // A delivery that was already in progress may have corrected the verdict. Waiting messages then need
+        // no trial.
         if permit != CallPermit::Normal || finished.verdict_change == Some(false) {
             self.unblocked.notify_one();
         }
@@ -591,7 +599,8 @@ impl Shared {
         }
     }
 
-    /// Collects what to report, given the current state. Without `report`, leaves reports out, because others are on their way.
+    /// Collects what to report, given the current state. Without `report`, leaves reports out, because others
+    /// are on their way.
     pub(super) fn collect_reports(&self, state: &State, report: bool) -> PendingReports {
         let now = self.clock.now();
         let instant = self.clock.instant();

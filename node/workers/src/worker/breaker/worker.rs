@@ -1,5 +1,5 @@
-//! The loop: reports to the cluster what this node observes, asks for probes, and advances due breakers while it
-//! leads. It sleeps until something happens or is due.
+//! The loop: reports to the cluster what this node observes, asks for probes, and advances due breakers while
+//! it leads. It sleeps until something happens or is due.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -86,7 +86,8 @@ impl BreakerWorker {
         }
     }
 
-    /// Starts the proposals that are needed. Returns how long to sleep if nothing happens, and the state that it has seen.
+    /// Starts the proposals that are needed. Returns how long to sleep if nothing happens, and the state that
+    /// it has seen.
     fn start_due_work(&mut self) -> (Duration, State) {
         let next_quorum_check = self.check_quorum();
         let state = self.ports.registry.borrow().clone();
@@ -180,7 +181,8 @@ impl BreakerWorker {
         }
     }
 
-    /// Reports the outcome of a probe, unless it was reported just now. Returns when it may be reported again.
+    /// Reports the outcome of a probe, unless it was reported just now. Returns when it may be reported
+    /// again.
     fn report_outcome(&mut self, service: ServiceName, epoch: u64, outcome: ProbeOutcome) -> Instant {
         let now = self.ports.clock.instant();
         let key = (service.clone(), epoch);
@@ -304,9 +306,9 @@ impl Worker for BreakerWorker {
     }
 }
 
-/// Whether the worker has to process the state `now` after it has processed `seen`. The more services there are, the longer this
-/// takes and holds up deliveries, but most changes concern only transactions. `advanced`: the index of the last `Advance`,
-/// whose effect has to be visible before the next one.
+/// Whether the worker has to process the state `now` after it has processed `seen`. The more services there
+/// are, the longer this takes and holds up deliveries, but most changes concern only transactions.
+/// `advanced`: the index of the last `Advance`, whose effect has to be visible before the next one.
 pub(super) fn needs_processing(seen: &State, now: &State, last_advance_index: u64) -> bool {
     let is_same = seen.breakers.ptr_eq(&now.breakers)
         && seen.services.ptr_eq(&now.services)

@@ -1,4 +1,5 @@
-//! Serves consumers: leases messages to those that pull, and settles acks and nacks by the rules of their service.
+//! Serves consumers: leases messages to those that pull, and settles acks and nacks by the rules of their
+//! service.
 
 #[cfg(test)]
 mod tests;

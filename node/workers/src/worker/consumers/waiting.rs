@@ -1,5 +1,5 @@
-//! The consumers that wait for messages on this node. One of a target is woken at a time, so that they do not all ask the store
-//! for the same message, and one asks for all while there is none.
+//! The consumers that wait for messages on this node. One of a target is woken at a time, so that they do not
+//! all ask the store for the same message, and one asks for all while there is none.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,10 +13,11 @@ use tokio::sync::Notify;
 
 use crate::worker::failure_log::log_failure;
 
-/// How often the store is asked for due messages while consumers wait. It does not report retries that become due, leases that
-/// expire, or every message that other nodes accept.
+/// How often the store is asked for due messages while consumers wait. It does not report retries that become
+/// due, leases that expire, or every message that other nodes accept.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// While a target has no messages, its consumers ask the store themselves this often, so that they learn of its errors.
+/// While a target has no messages, its consumers ask the store themselves this often, so that they learn of
+/// its errors.
 const IDLE_TAKE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What the consumers of one target share.
@@ -54,8 +55,8 @@ pub(super) struct WaitingConsumer<'a> {
 }
 
 impl WaitingConsumer<'_> {
-    /// Whether it has to ask the store before it waits. If another one has just found nothing, the store's hints and
-    /// [`WaitingConsumers::poll`] wake it for whatever has become due since.
+    /// Whether it has to ask the store before it waits. If another one has just found nothing, the store's
+    /// hints and [`WaitingConsumers::poll`] wake it for whatever has become due since.
     pub(super) fn should_take(&self, now: Instant) -> bool {
         let Some(shared) = &self.shared else { return true };
         let mut activity = shared.activity.lock();

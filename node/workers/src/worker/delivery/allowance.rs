@@ -45,7 +45,8 @@ impl Allowance {
                 if free > 0 || !table.is_stalled(target, adaptive.stall_after, now) {
                     return Self::InOrder(free);
                 }
-                // A service that has worked answers none of its deliveries. One more shows whether their messages are the cause.
+                // A service that has worked answers none of its deliveries. One more shows whether their
+                // messages are the cause.
                 let limit = limit.saturating_add(EXTRA_WHILE_STALLED).min(max_concurrency);
                 Self::probe(table.free(target, limit))
             }

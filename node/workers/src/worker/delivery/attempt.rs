@@ -1,4 +1,5 @@
-//! Makes one attempt: checks again that the target may be called, sends the request, and interprets the response.
+//! Makes one attempt: checks again that the target may be called, sends the request, and interprets the
+//! response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +34,8 @@ use super::slots::ResponseSummary;
 use crate::worker::breaker::{CallDetails, CallGuard, EarlierAttempts};
 use crate::worker::dead_letter_log::DeadLetterEvent;
 
-/// After a fault of the hub itself (name server down, address not allowed, out of file handles), this node does not call the
-/// instance for this long. Otherwise, every waiting message would run into the same fault.
+/// After a fault of the hub itself (name server down, address not allowed, out of file handles), this node
+/// does not call the instance for this long. Otherwise, every waiting message would run into the same fault.
 const LOCAL_FAULT_COOLDOWN: Duration = Duration::from_secs(5);
 
 /// How long a message waits after its target has answered 410 (Gone). By then, the target is paused.
@@ -77,8 +78,8 @@ struct PreparedAttempt {
 }
 
 impl AttemptRunner {
-    /// Attempts one claimed message and passes the result to the settler. The slot is free as soon as the target has answered.
-    /// `load` is how much of the target's limit is in use.
+    /// Attempts one claimed message and passes the result to the settler. The slot is free as soon as the
+    /// target has answered. `load` is how much of the target's limit is in use.
     pub(super) async fn run(self: Arc<Self>, claimed: Claimed, slot: SlotGuard, load: u16) {
         let mut settlement = match self.prepare(&claimed, &slot) {
             Ok((prepared, mut guard)) => {
@@ -106,8 +107,8 @@ impl AttemptRunner {
         self.submit(settlement);
     }
 
-    /// Makes a message a dead letter without another attempt, because its consumer's leases have used up its retries, or its
-    /// service allows fewer than before.
+    /// Makes a message a dead letter without another attempt, because its consumer's leases have used up its
+    /// retries, or its service allows fewer than before.
     fn exhaust(&self, claim: Claim, target: &ServiceName, error: Option<Arc<str>>) -> Settlement {
         self.shared.limiter.release(target, 1);
         Settlement::without_attempt(claim, self.dead_letter(target, DeadReason::Exhausted, error))
@@ -125,7 +126,8 @@ impl AttemptRunner {
         self.submit(Settlement::without_attempt(claimed.claim, SettleOutcome::Released));
     }
 
-    /// Checks once more whether to send the request, because time may have passed since the claim was requested.
+    /// Checks once more whether to send the request, because time may have passed since the claim was
+    /// requested.
     fn prepare(
         &self,
         claimed: &Claimed,
@@ -151,8 +153,8 @@ impl AttemptRunner {
         if claimed.retry_count > self.allowed_retries(claimed, &service) {
             return Err(NotStarted::Exhausted);
         }
-        // The attempt gets its full time even if the message expires meanwhile. Otherwise, the target would count as failing only
-        // because the hub did not wait for its response.
+        // The attempt gets its full time even if the message expires meanwhile. Otherwise, the target would
+        // count as failing only because the hub did not wait for its response.
         let timeout = Duration::from_millis(u64::from(service.delivery.timeout_ms));
         // After the end of the lease, another node could deliver the same message.
         if claimed.claim.lease_end.since(now) < timeout {
@@ -193,9 +195,11 @@ impl AttemptRunner {
         prepared: PreparedAttempt,
         guard: CallGuard,
     ) -> Settlement {
-        // A test changes nothing for other messages, so the breaker and the record of the instance leave it out.
+        // A test changes nothing for other messages, so the breaker and the record of the instance leave it
+        // out.
         let counts = !claimed.message.id.is_test();
-        // But if the test is the breaker's probe, it reports its end: otherwise, the probe would seem to have been cut off.
+        // But if the test is the breaker's probe, it reports its end: otherwise, the probe would seem to have
+        // been cut off.
         let guard = Some(guard).filter(|guard| counts || guard.deadline().is_some());
         let mut instance_guard = counts.then(|| InstanceGuard::start(slot, prepared.instance.id.clone()));
         self.metrics.in_flight.inc();
@@ -278,7 +282,8 @@ impl AttemptRunner {
         delivery.to_call(prepared.timeout)
     }
 
-    /// Stops calling the instance for a while if its response asks for that, or after a fault of the hub itself.
+    /// Stops calling the instance for a while if its response asks for that, or after a fault of the hub
+    /// itself.
     fn apply_cooldown(&self, prepared: &PreparedAttempt, classified: &AttemptResult, now: Timestamp) {
         let cooldown = if classified.attempt == AttemptOutcome::HubFault {
             Some((LOCAL_FAULT_COOLDOWN, CooldownCause::HubFault))
@@ -328,7 +333,8 @@ impl AttemptRunner {
         }
     }
 
-    /// Decides whether an ambiguous failure counts against the service, by what the message and the service did before.
+    /// Decides whether an ambiguous failure counts against the service, by what the message and the service
+    /// did before.
     fn attribute(
         &self,
         classified: AttemptResult,
@@ -384,8 +390,8 @@ impl AttemptRunner {
         SettleOutcome::Dead(reason)
     }
 
-    /// Applies a response or a failure to the message and to the target. A test does not affect the target, and has a `guard`
-    /// only if it is the breaker's probe.
+    /// Applies a response or a failure to the message and to the target. A test does not affect the target,
+    /// and has a `guard` only if it is the breaker's probe.
     fn complete(
         &self,
         claimed: &Claimed,
@@ -455,7 +461,8 @@ impl AttemptRunner {
                     self.failed_instances.insert(claimed.message.id, prepared.instance.id.clone());
                 }
 
-                // The delay that an instance asks for does not hold for the others: they may get the message earlier.
+                // The delay that an instance asks for does not hold for the others: they may get the message
+                // earlier.
                 let for_all = classified.cooldown.is_none()
                     || self.shared.breakers.cooldown(&prepared.service).is_some();
                 honours_retry_after = for_all && requested_delay.is_some();
@@ -499,7 +506,8 @@ impl AttemptRunner {
         }
     }
 
-    /// When a message is retried whose backoff ends `at`. `is_requested`: whether the target has asked for that time.
+    /// When a message is retried whose backoff ends `at`. `is_requested`: whether the target has asked for
+    /// that time.
     fn retry_time(
         &self,
         Claimed { message, .. }: &Claimed,
@@ -509,7 +517,8 @@ impl AttemptRunner {
         is_requested: bool,
         now: Timestamp,
     ) -> Timestamp {
-        // The budget protects a target that fails. Messages that it declines would use it up, and delay the retries of others.
+        // The budget protects a target that fails. Messages that it declines would use it up, and delay the
+        // retries of others.
         if classified.attempt != AttemptOutcome::HubFault && !classified.is_declined() {
             at = at.max(now.plus(self.shared.breakers.reserve_retry(service)));
         }
@@ -520,8 +529,9 @@ impl AttemptRunner {
         at.max(now.plus(self.shared.min_backoff(message)))
     }
 
-    /// Ends an attempt that was cancelled when its request may already have left. The message is attempted again, and this
-    /// attempt does not count as a retry. Its record shows that the target may have got the message.
+    /// Ends an attempt that was cancelled when its request may already have left. The message is attempted
+    /// again, and this attempt does not count as a retry. Its record shows that the target may have got the
+    /// message.
     fn complete_cancelled(&self, claimed: &Claimed, prepared: PreparedAttempt, took: Duration) -> Settlement {
         let outcome = SettleOutcome::RetryAt { at: self.shared.clock.now(), counted: false };
         let result = Err(TransportError::Broken);

@@ -44,7 +44,8 @@ impl Dispatcher {
 
 #[async_trait]
 impl Worker for Dispatcher {
-    /// Runs until `tokens.soft` is cancelled and everything is settled. `tokens.hard` cancels running attempts.
+    /// Runs until `tokens.soft` is cancelled and everything is settled. `tokens.hard` cancels running
+    /// attempts.
     async fn run(self, tokens: ShutdownTokens) {
         let ShutdownTokens { soft: drain, hard: abort } = tokens;
         let (settle, settle_rx) = mpsc::unbounded_channel();
@@ -95,8 +96,8 @@ impl Worker for Dispatcher {
     }
 }
 
-/// Does `work`, or panics as soon as a helper does: if nobody wrote the results of attempts, the same messages would be delivered
-/// again and again.
+/// Does `work`, or panics as soon as a helper does: if nobody wrote the results of attempts, the same
+/// messages would be delivered again and again.
 async fn unless_panicked<const N: usize>(helpers: [JoinHandle<()>; N], work: impl Future<Output = ()>) {
     let mut helpers: FuturesUnordered<_> = helpers.into_iter().collect();
     let panicked = async {

@@ -87,7 +87,8 @@ pub(super) struct Engine {
     polling: bool,
     /// When the queue was last asked.
     polled_at: Timestamp,
-    /// Targets with due messages, as the queue reported them. It has not reported when their next message becomes due.
+    /// Targets with due messages, as the queue reported them. It has not reported when their next message
+    /// becomes due.
     due_targets: HashSet<ServiceName>,
     /// The target that was served last. The next round over the waiting targets starts after it.
     last_served: Option<ServiceName>,
@@ -209,8 +210,9 @@ impl Engine {
         }
     }
 
-    /// Starts an attempt, or releases the claim if this node no longer delivers. `claimed_load` is the target's load with all
-    /// messages of the same claim: it counts even if calls have ended while the claim was in progress.
+    /// Starts an attempt, or releases the claim if this node no longer delivers. `claimed_load` is the
+    /// target's load with all messages of the same claim: it counts even if calls have ended while the claim
+    /// was in progress.
     fn start(&self, claimed: Claimed, mut slot: SlotGuard, claimed_load: u32) {
         if self.shared.is_delivering() {
             let load = u16::try_from(slot.assign(&claimed.message).max(claimed_load)).unwrap_or(u16::MAX);
@@ -298,8 +300,8 @@ impl Engine {
             } else if truncated.contains(&target) {
                 self.mark_waiting(&target);
             } else if self.due_targets.remove(&target) {
-                // No due message is left: ask when the next one becomes due. If none was granted at all, another node may be
-                // taking them, so ask later.
+                // No due message is left: ask when the next one becomes due. If none was granted at all,
+                // another node may be taking them, so ask later.
                 self.shared.due_at(if count > 0 { now } else { now.plus(EMPTY_CLAIM_BACKOFF) });
             }
         }
@@ -351,7 +353,8 @@ impl Engine {
         self.parked.add(until);
     }
 
-    /// Asks the queue again for the due messages of parked targets, because their breakers may let them through by now.
+    /// Asks the queue again for the due messages of parked targets, because their breakers may let them
+    /// through by now.
     fn unpark(&mut self) {
         if self.parked.clear() {
             self.shared.poll_now();
@@ -440,7 +443,8 @@ impl Engine {
         self.calls.push(fetched.boxed());
     }
 
-    /// How many of `count` deliveries the rate limit allows. If none, also when to try again, if that is known.
+    /// How many of `count` deliveries the rate limit allows. If none, also when to try again, if that is
+    /// known.
     fn apply_rate_limit(&self, service: &Service, count: u32, now: Timestamp) -> (u32, Option<Timestamp>) {
         match self.shared.limiter.acquire(service, count, now) {
             PermitDecision::Granted(count) => (count, None),
@@ -453,8 +457,8 @@ impl Engine {
         }
     }
 
-    /// Chooses the claims to request, and takes slots for them. Requests those for probes itself. Also returns when to try again
-    /// with the targets left out.
+    /// Chooses the claims to request, and takes slots for them. Requests those for probes itself. Also
+    /// returns when to try again with the targets left out.
     fn choose_claims(&mut self, now: Timestamp) -> (Vec<ClaimPart>, Option<Timestamp>) {
         let mut parts = Vec::new();
         let mut retry_at = None::<Timestamp>;
@@ -493,7 +497,8 @@ impl Engine {
             let free = allowance.count().min(remaining);
             if free == 0 {
                 self.sampler.note(&target, bottleneck);
-                // When attempts stall or an instance goes quiet, slots become available without a notification.
+                // When attempts stall or an instance goes quiet, slots become available without a
+                // notification.
                 retry_at = earlier(retry_at, now.plus(STALL_POLL_INTERVAL));
                 continue;
             }
@@ -530,7 +535,8 @@ impl Engine {
         (parts, retry_at)
     }
 
-    /// Returns what the target's breaker lets through, and how many deliveries at a time. Requests a probe if one is due.
+    /// Returns what the target's breaker lets through, and how many deliveries at a time. Requests a probe if
+    /// one is due.
     fn check_breaker(&mut self, service: &Service, now: Timestamp) -> Option<(CallPermit, ConcurrencyLimit)> {
         let limit = self.shared.breakers.limit(service);
         match limit.gate {
@@ -581,8 +587,8 @@ impl Parked {
         self.until.map_or(Duration::MAX, |until| until.since(now).max(MIN_SLEEP))
     }
 
-    /// Whether a new control state may let a target through. Transactions and jobs change the state all the time, but concern no
-    /// breaker.
+    /// Whether a new control state may let a target through. Transactions and jobs change the state all the
+    /// time, but concern no breaker.
     fn on_state_change(&mut self, state: State) -> bool {
         let is_same = state.breakers.ptr_eq(&self.last_state.breakers)
             && state.services.ptr_eq(&self.last_state.services)

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use hub_core::id::{InstanceId, MessageId};
 use parking_lot::Mutex;
 
-/// Maximum number of messages in one generation. Messages must be forgotten at some point, because this node may never make their
-/// next attempt.
+/// Maximum number of messages in one generation. Messages must be forgotten at some point, because this node
+/// may never make their next attempt.
 const GENERATION_SIZE: usize = 5_000;
 
 /// A full generation replaces the one before it.

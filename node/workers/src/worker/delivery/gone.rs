@@ -1,5 +1,5 @@
-//! Pauses a service when one of its instances answers 410 (Gone). Its messages then wait. Distinguishes a service that is gone
-//! from a single message that gets this response.
+//! Pauses a service when one of its instances answers 410 (Gone). Its messages then wait. Distinguishes a
+//! service that is gone from a single message that gets this response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,8 @@ pub(super) enum GoneScope {
 }
 
 impl GoneScope {
-    /// Classifies the response to a message that was accepted at `created_at`. `is_repeat`: its previous attempt got 410, too.
+    /// Classifies the response to a message that was accepted at `created_at`. `is_repeat`: its previous
+    /// attempt got 410, too.
     pub(super) fn classify(
         service: &Service,
         created_at: Timestamp,

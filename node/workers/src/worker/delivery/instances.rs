@@ -1,5 +1,5 @@
-//! Counts the attempts in progress at each instance of a target, and tells which instances have stopped answering. Pure: the
-//! caller passes the time.
+//! Counts the attempts in progress at each instance of a target, and tells which instances have stopped
+//! answering. Pure: the caller passes the time.
 
 use std::time::{Duration, Instant};
 
@@ -8,8 +8,9 @@ use hub_core::outlier::InstanceLoad;
 
 use super::stalls::StallTracker;
 
-/// Minimum time without a response before an instance counts as quiet. If another one has answered since, several calls that wait
-/// at the same time share it: an instance that has just begun to hang must not collect calls for a second.
+/// Minimum time without a response before an instance counts as quiet. If another one has answered since,
+/// several calls that wait at the same time share it: an instance that has just begun to hang must not
+/// collect calls for a second.
 const MIN_QUIET_TIME: Duration = Duration::from_secs(1);
 /// It must also exceed the mean latency by this factor.
 const QUIET_LATENCY_FACTOR: u32 = 4;
@@ -23,8 +24,8 @@ struct ActiveInstance {
     last_activity: Instant,
 }
 
-/// The attempts in progress at each instance of a target. Shows which instances have gone quiet: they accept calls but do not
-/// answer, although others would have answered by now.
+/// The attempts in progress at each instance of a target. Shows which instances have gone quiet: they accept
+/// calls but do not answer, although others would have answered by now.
 #[derive(Debug, Default)]
 pub(super) struct InstanceTracker {
     active: Vec<ActiveInstance>,
@@ -46,7 +47,8 @@ impl InstanceTracker {
         }
     }
 
-    /// Records the end of the attempt that began at `started`. `latency`: how long the response took, if there was one.
+    /// Records the end of the attempt that began at `started`. `latency`: how long the response took, if
+    /// there was one.
     pub(super) fn end(
         &mut self,
         instance: &InstanceId,
@@ -88,14 +90,16 @@ impl InstanceTracker {
         active.is_some_and(|active| active.attempts.has_earlier(started, stall_after, now))
     }
 
-    /// The number of attempts at quiet instances. Zero if all `count` instances are quiet, because then the target is just slow.
+    /// The number of attempts at quiet instances. Zero if all `count` instances are quiet, because then the
+    /// target is just slow.
     pub(super) fn stuck_attempts(&self, count: usize, now: Instant) -> u32 {
         let quiet = || self.active.iter().filter(|active| self.is_quiet(active, now));
         if quiet().count() < count { quiet().map(|active| active.attempts.in_flight()).sum() } else { 0 }
     }
 
-    /// Whether this instance, one of `count`, has been silent for so long that it will probably never answer. If all are silent,
-    /// another one must have answered in the second half of that time. Otherwise the whole target may be slow.
+    /// Whether this instance, one of `count`, has been silent for so long that it will probably never answer.
+    /// If all are silent, another one must have answered in the second half of that time. Otherwise the whole
+    /// target may be slow.
     pub(super) fn is_unresponsive(&self, instance: &InstanceId, count: usize, now: Instant) -> bool {
         let silence = |active: &ActiveInstance| now.saturating_duration_since(active.last_activity);
         let Some(active) = self.active.iter().find(|active| active.id == *instance) else { return false };

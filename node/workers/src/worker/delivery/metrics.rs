@@ -13,7 +13,8 @@ use prometheus::{
 
 use crate::worker::labels::Labels;
 
-/// Upper bounds, in seconds, of the time from acceptance to delivery: from a healthy service to one that was down for a day.
+/// Upper bounds, in seconds, of the time from acceptance to delivery: from a healthy service to one that was
+/// down for a day.
 const DELIVERY_LATENCY_BUCKETS: &[f64] =
     &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0, 600.0, 3_600.0, 86_400.0];
 

@@ -19,10 +19,11 @@ use crate::worker::breaker;
 /// Settings of delivery.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Maximum number of concurrent attempts on this node, of which one target gets at most three quarters. Default 1,024.
-    /// [`Handle::resize`] changes it later.
+    /// Maximum number of concurrent attempts on this node, of which one target gets at most three quarters.
+    /// Default 1,024. [`Handle::resize`] changes it later.
     pub slots: u32,
-    /// Limit on the contents and metadata of their messages, which is shared and changed in the same way. Default 64 MiB.
+    /// Limit on the contents and metadata of their messages, which is shared and changed in the same way.
+    /// Default 64 MiB.
     pub max_bytes: u64,
     /// Retries after the first attempt, unless the message or the service says otherwise; default 12.
     pub max_retries: Reloadable<u8>,
@@ -30,9 +31,9 @@ pub struct Options {
     pub settle_batch: usize,
     /// Maximum number of such steps in progress; default 4.
     pub settles_in_flight: usize,
-    /// The time from the start of one such step to the next, unless half a batch is waiting. No sender waits for these writes,
-    /// so they should leave the store to new messages. If the queue waits for results, a step also starts whenever no other is
-    /// in progress. Default 20 ms.
+    /// The time from the start of one such step to the next, unless half a batch is waiting. No sender waits
+    /// for these writes, so they should leave the store to new messages. If the queue waits for results, a
+    /// step also starts whenever no other is in progress. Default 20 ms.
     pub settle_interval: Duration,
     /// Number of targets with their own label in metrics; the others share `(others)`. Default 100.
     pub labelled_targets: usize,
@@ -83,8 +84,8 @@ pub enum BuildError {
 }
 
 impl Options {
-    /// Creates the handle, which the store needs before there is a queue. It grants no slot until the dispatcher runs and its
-    /// queue has started.
+    /// Creates the handle, which the store needs before there is a queue. It grants no slot until the
+    /// dispatcher runs and its queue has started.
     #[must_use]
     pub fn handle(&self, registry: Registry, clock: Arc<dyn Clock>, breakers: breaker::Handle) -> Handle {
         Handle::new(self.slots, self.max_bytes, registry, clock, breakers)

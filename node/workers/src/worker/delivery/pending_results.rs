@@ -1,8 +1,8 @@
 //! Results of attempts that are not written yet, and how long this node claims no messages because of them.
 //!
-//! While the store is away, leases expire, but nothing ends their claims, so it still takes the results afterwards. But the next
-//! claim first makes the store end all expired leases. Messages whose results are still waiting would then be delivered again,
-//! although this node knows that they have arrived.
+//! While the store is away, leases expire, but nothing ends their claims, so it still takes the results
+//! afterwards. But the next claim first makes the store end all expired leases. Messages whose results are
+//! still waiting would then be delivered again, although this node knows that they have arrived.
 
 mod rejections;
 
@@ -16,18 +16,21 @@ use parking_lot::Mutex;
 
 use self::rejections::Rejections;
 
-/// While writes fail, this node starts no more attempts once this many results are waiting. They take about 20 MB.
+/// While writes fail, this node starts no more attempts once this many results are waiting. They take about
+/// 20 MB.
 const MAX_PENDING: usize = 10_000;
 /// A claim can take this long to reach the store.
 const MAX_CLAIM_LATENCY: Duration = Duration::from_secs(5);
 /// After an outage, PostgreSQL ends no lease for this long.
 const STORE_LEASE_GRACE: Duration = Duration::from_secs(5);
-/// Once the store has granted claims for this long, it has certainly ended the leases that had expired before.
+/// Once the store has granted claims for this long, it has certainly ended the leases that had expired
+/// before.
 const EXPIRY_CERTAIN_AFTER: Duration = MAX_CLAIM_LATENCY.saturating_add(STORE_LEASE_GRACE);
-/// The longest time for which claims wait. If the store rejects only these results, they must not hold up all deliveries.
+/// The longest time for which claims wait. If the store rejects only these results, they must not hold up all
+/// deliveries.
 const MAX_CLAIM_DELAY: Duration = Duration::from_secs(60);
-/// After that, messages are claimed for at least this long, even if results are still waiting. If the store grants claims, this
-/// time begins only after [`EXPIRY_CERTAIN_AFTER`]: until then, no result is given up.
+/// After that, messages are claimed for at least this long, even if results are still waiting. If the store
+/// grants claims, this time begins only after [`EXPIRY_CERTAIN_AFTER`]: until then, no result is given up.
 const TRIAL_PERIOD: Duration = Duration::from_secs(5);
 /// Once the results are written, claims wait for this much longer, so that other nodes can write theirs.
 const PEER_GRACE: Duration = Duration::from_secs(2);
@@ -43,7 +46,8 @@ struct State {
     count: usize,
     /// The number of batches that have failed and are being written again.
     failing: usize,
-    /// When such a batch ends, other results may still be queued behind it. This is the latest end of their leases.
+    /// When such a batch ends, other results may still be queued behind it. This is the latest end of their
+    /// leases.
     behind: Timestamp,
     /// Claims wait until then. During the trial that follows, this is when it began.
     until: Option<Timestamp>,
@@ -59,7 +63,8 @@ impl State {
         self.failing > 0 && self.count >= MAX_PENDING
     }
 
-    /// Whether the next claim could end the lease of a result that is waiting because writes fail, or failed until just now.
+    /// Whether the next claim could end the lease of a result that is waiting because writes fail, or failed
+    /// until just now.
     fn could_expire(&self, now: Timestamp) -> bool {
         let first = self.leases.keys().next();
         first.is_some_and(|end| {
@@ -108,8 +113,8 @@ impl PendingResults {
         state.until.is_some()
     }
 
-    /// The store has just granted this many claims. Before that, it has ended those whose leases had expired, unless it was away
-    /// until a moment ago.
+    /// The store has just granted this many claims. Before that, it has ended those whose leases had expired,
+    /// unless it was away until a moment ago.
     pub(super) fn on_granted(&self, claims: usize, now: Timestamp) {
         if claims == 0 {
             return;
@@ -122,12 +127,14 @@ impl PendingResults {
         }
     }
 
-    /// The store has ended all leases that had expired by this time. It no longer needs results under such a lease.
+    /// The store has ended all leases that had expired by this time. It no longer needs results under such a
+    /// lease.
     pub(super) fn expired_through(&self) -> Timestamp {
         self.0.lock().expired_through
     }
 
-    /// Records why the store has not taken the result under this claim. Returns whether it rejects those of only a few messages.
+    /// Records why the store has not taken the result under this claim. Returns whether it rejects those of
+    /// only a few messages.
     pub(super) fn record_rejection(&self, claim: &Claim, error: &StoreError, now: Timestamp) -> bool {
         let reason = match error {
             StoreError::Unavailable { reason, .. } => reason.clone(),

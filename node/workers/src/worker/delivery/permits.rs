@@ -1,5 +1,6 @@
-//! Rate limits of deliveries: permits for targets that have a limit. They are fetched for several deliveries at a time, so
-//! that a slot can be given without waiting for anybody, and expire after a moment, so that no node hoards them.
+//! Rate limits of deliveries: permits for targets that have a limit. They are fetched for several deliveries
+//! at a time, so that a slot can be given without waiting for anybody, and expire after a moment, so that no
+//! node hoards them.
 
 use std::collections::HashMap;
 use std::time::Duration;

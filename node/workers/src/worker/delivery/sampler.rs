@@ -1,4 +1,5 @@
-//! Samples each target's deliveries in flight, its limit and its bottleneck, for the metrics and the statistics.
+//! Samples each target's deliveries in flight, its limit and its bottleneck, for the metrics and the
+//! statistics.
 
 use std::time::Duration;
 

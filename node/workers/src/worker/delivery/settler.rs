@@ -1,4 +1,5 @@
-//! Writes the results of attempts. Those that arrive close together are written together, unless one is urgent.
+//! Writes the results of attempts. Those that arrive close together are written together, unless one is
+//! urgent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,9 +95,9 @@ impl Settler {
         self.write(batch, false).await;
     }
 
-    /// Writes one batch. Retries until the store takes it, even after the leases have expired: a store that was away has not
-    /// ended the claims meanwhile. A batch that the store rejects is split, so that one result does not hold up the others.
-    /// `repeated`: an earlier try may have written some of them.
+    /// Writes one batch. Retries until the store takes it, even after the leases have expired: a store that
+    /// was away has not ended the claims meanwhile. A batch that the store rejects is split, so that one
+    /// result does not hold up the others. `repeated`: an earlier try may have written some of them.
     async fn write(&self, mut batch: Vec<Settlement>, mut repeated: bool) {
         let started = self.shared.clock.instant();
         let mut backoff = RETRY_BACKOFF;
@@ -121,7 +122,8 @@ impl Settler {
             let is_lasting = self.shared.clock.instant().saturating_duration_since(started) >= REPORT_AFTER;
             let is_one_of_few =
                 (is_final || is_rejected || is_lasting) && self.record_rejection(&batch, &error);
-            // If the store rejects the results of many messages, claims must wait, or all of them would arrive again and again.
+            // If the store rejects the results of many messages, claims must wait, or all of them would
+            // arrive again and again.
             if last || is_final || (is_rejected && is_one_of_few) {
                 return self.on_lost(&batch, &error);
             }
@@ -143,8 +145,8 @@ impl Settler {
         }
     }
 
-    /// Shows the error under the first message of the batch. Returns whether the store rejects the results of only a few
-    /// messages.
+    /// Shows the error under the first message of the batch. Returns whether the store rejects the results of
+    /// only a few messages.
     fn record_rejection(&self, batch: &[Settlement], error: &StoreError) -> bool {
         let now = self.shared.clock.now();
         batch
@@ -167,7 +169,8 @@ impl Settler {
         self.shared.pending_results.on_accepted(batch);
         for (settlement, took_effect) in batch.iter().zip(results) {
             if !took_effect {
-                // After an unknown outcome, "no effect" may mean that the first try had one. An ack may overtake its deferral.
+                // After an unknown outcome, "no effect" may mean that the first try had one. An ack may
+                // overtake its deferral.
                 if !repeated && !matches!(settlement.outcome, SettleOutcome::Extend { .. }) {
                     self.metrics.late_settles.inc();
                 }

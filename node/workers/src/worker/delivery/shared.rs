@@ -1,4 +1,5 @@
-//! State shared by the store, the dispatcher and the attempts: the slots, and whether a target may be called now.
+//! State shared by the store, the dispatcher and the attempts: the slots, and whether a target may be called
+//! now.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -241,7 +242,8 @@ impl Shared {
         }
     }
 
-    /// Records that these results were written, or given up. Wakes the dispatcher if its claims wait for them.
+    /// Records that these results were written, or given up. Wakes the dispatcher if its claims wait for
+    /// them.
     pub(super) fn on_written(&self, results: &[Settlement]) {
         if self.pending_results.remove(results.iter().map(|result| result.claim.lease_end)) {
             self.wake.notify_one();
@@ -265,7 +267,8 @@ impl Shared {
         Timestamp::from_millis(self.next_due.load(Ordering::Acquire))
     }
 
-    /// Forgets that time. Call this before you ask the queue for it, so that a change during the call is not lost.
+    /// Forgets that time. Call this before you ask the queue for it, so that a change during the call is not
+    /// lost.
     pub(super) fn reset_next_due(&self) {
         self.next_due.store(Timestamp::MAX.as_millis(), Ordering::Release);
     }

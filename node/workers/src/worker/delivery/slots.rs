@@ -1,8 +1,9 @@
-//! Counts the delivery slots in use and the bytes of their messages, and tracks which targets have waiting messages. Pure: the
-//! caller passes the time.
+//! Counts the delivery slots in use and the bytes of their messages, and tracks which targets have waiting
+//! messages. Pure: the caller passes the time.
 //!
-//! A slot is in use from the request for a claim until the target has answered. It is *reserved* while the store writes a message
-//! that is already claimed, and *running* while this node claims or attempts a message.
+//! A slot is in use from the request for a claim until the target has answered. It is *reserved* while the
+//! store writes a message that is already claimed, and *running* while this node claims or attempts a
+//! message.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -15,8 +16,8 @@ use super::instances::InstanceTracker;
 use super::stalls::StallTracker;
 use crate::worker::breaker::ConcurrencyLimit;
 
-/// A slot for a message that the store is writing. It lasts as long as the lease of its claim. If it was neither used nor
-/// returned by then, it was lost, and the slot is free.
+/// A slot for a message that the store is writing. It lasts as long as the lease of its claim. If it was
+/// neither used nor returned by then, it was lost, and the slot is free.
 #[derive(Debug)]
 struct Reservation {
     expires_at: Instant,
@@ -126,7 +127,8 @@ impl SlotTable {
         u32::from(limit).saturating_sub(held).min(available)
     }
 
-    /// How many more bytes the target may take. Its last message may exceed them, or a large one would never fit.
+    /// How many more bytes the target may take. Its last message may exceed them, or a large one would never
+    /// fit.
     pub(super) fn free_bytes(&self, target: &ServiceName) -> u64 {
         let held = self.targets.get(target).map_or(0, |held| held.bytes);
         let shares = Shares { capacity: self.max_bytes, used: self.bytes, services: self.services.into() };
@@ -165,8 +167,8 @@ impl SlotTable {
             .is_some_and(|held| held.used() > 0 && held.stalls.stalled(stall_after, now) == held.used())
     }
 
-    /// Reserves a slot for a new message that is about to be written. Leaves half of the target's slots and bytes to its waiting
-    /// messages, if there are any, so that new ones do not overtake them forever.
+    /// Reserves a slot for a new message that is about to be written. Leaves half of the target's slots and
+    /// bytes to its waiting messages, if there are any, so that new ones do not overtake them forever.
     pub(super) fn reserve(
         &mut self,
         target: &ServiceName,
@@ -200,8 +202,8 @@ impl SlotTable {
         }
     }
 
-    /// Turns a reservation into a running slot. If the reservation has expired, takes a slot anyway, even above the limit, because
-    /// the claim exists.
+    /// Turns a reservation into a running slot. If the reservation has expired, takes a slot anyway, even
+    /// above the limit, because the claim exists.
     pub(super) fn start_reserved(&mut self, target: &ServiceName) {
         self.take(target, 1);
         self.cancel_reservation(target);
@@ -293,8 +295,8 @@ impl SlotTable {
     }
 
     /// How many deliveries to a service may be in progress: as many as its adaptive limit allows, not
-    /// counting attempts at instances that no longer answer, or that hang while later ones succeed, but never more than
-    /// configured.
+    /// counting attempts at instances that no longer answer, or that hang while later ones succeed, but never
+    /// more than configured.
     pub(super) fn limit(&self, service: &Service, adaptive: ConcurrencyLimit, now: Instant) -> u16 {
         let configured = service.delivery.max_concurrency;
         let lost = self.targets.get(&service.name).map_or(0, |target| {
@@ -324,7 +326,8 @@ impl SlotTable {
         !self.waiting.is_empty()
     }
 
-    /// The targets with waiting messages, starting after `last` and wrapping around, so that none is always served last.
+    /// The targets with waiting messages, starting after `last` and wrapping around, so that none is always
+    /// served last.
     pub(super) fn waiting_after(&self, last: Option<&ServiceName>) -> Vec<ServiceName> {
         use std::ops::Bound::{Excluded, Included, Unbounded};
         let Some(last) = last else { return self.waiting.iter().cloned().collect() };
@@ -397,7 +400,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(512))]
 
-        /// For any order of events, the counts match plain lists, no limit is exceeded, and at the end all slots are free.
+        /// For any order of events, the counts match plain lists, no limit is exceeded, and at the end all
+        /// slots are free.
         #[test]
         fn no_slot_is_lost_and_no_limit_is_passed(
             capacity in 1..24_u32,
@@ -424,7 +428,8 @@ mod tests {
                         let is_available = model.held() < guaranteed || total + guaranteed.min(capacity / 2) + for_others < capacity;
                         let fits = model.held() < mine && total < capacity && is_available;
                         let granted = table.reserve(name, limit, 10, now, LEASE);
-                        // If other messages wait, their share is kept free on a full node, too, so a refusal may come earlier.
+                        // If other messages wait, their share is kept free on a full node, too, so a refusal
+                        // may come earlier.
                         prop_assert!(!granted || fits);
                         prop_assert!(granted || !fits || model.waiting);
                         if granted {

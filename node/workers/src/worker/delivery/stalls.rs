@@ -1,5 +1,5 @@
-//! Tracks how long the attempts at one target have been running, to tell messages that hang from a target that does. Pure: the
-//! caller passes the time.
+//! Tracks how long the attempts at one target have been running, to tell messages that hang from a target
+//! that does. Pure: the caller passes the time.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -39,12 +39,14 @@ impl StallTracker {
         self.count(|started| now.saturating_duration_since(started) >= threshold)
     }
 
-    /// The number of stalled attempts that a later one has overtaken. They say nothing about the target's load.
+    /// The number of stalled attempts that a later one has overtaken. They say nothing about the target's
+    /// load.
     pub(super) fn overtaken(&self, threshold: Duration, now: Instant) -> u32 {
         self.count(|started| Some(started) < self.last_delivered).min(self.stalled(threshold, now))
     }
 
-    /// Whether another attempt that began no later than the one at `started` is still running, and has not stalled.
+    /// Whether another attempt that began no later than the one at `started` is still running, and has not
+    /// stalled.
     pub(super) fn has_earlier(&self, started: Instant, threshold: Duration, now: Instant) -> bool {
         self.count(|other| other <= started) > self.stalled(threshold, now) + 1
     }

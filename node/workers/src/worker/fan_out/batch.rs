@@ -1,4 +1,5 @@
-//! Fans out one batch of a topic's publications: leases them, finds their subscribers, stores the copies, and ends them.
+//! Fans out one batch of a topic's publications: leases them, finds their subscribers, stores the copies, and
+//! ends them.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +25,8 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Most publications in a batch, and most bytes of them.
 const MAX_PUBLICATIONS: u32 = 256;
 const MAX_PUBLICATION_BYTES: u64 = 4 << 20;
-/// A write of copies ends once it has this many, or this many bytes. Other messages get their turn between two writes.
+/// A write of copies ends once it has this many, or this many bytes. Other messages get their turn between
+/// two writes.
 const MAX_COPIES: usize = 1_000;
 const MAX_COPY_BYTES: usize = 1 << 20;
 
@@ -89,7 +91,8 @@ impl BatchRunner<'_> {
             self.release_late(&state, topic, &leased).await
         };
         if let Err(error) = stored.await {
-            // Some copies may exist, so this is no release: a cancellation must say that the message may have arrived.
+            // Some copies may exist, so this is no release: a cancellation must say that the message may have
+            // arrived.
             let retry = SettleOutcome::RetryAt { at: clock.now().plus(RETRY_DELAY), counted: false };
             self.settle_all(&leased, &retry).await?;
             return Err(error);
@@ -212,7 +215,8 @@ impl BatchRunner<'_> {
         Ok(())
     }
 
-    /// Settles all leases alike. It does no harm if one was lost: whoever holds it now stores the same copies.
+    /// Settles all leases alike. It does no harm if one was lost: whoever holds it now stores the same
+    /// copies.
     async fn settle_all(&self, leased: &[Claimed], outcome: &SettleOutcome) -> Result<(), StoreError> {
         let settlements =
             leased.iter().map(|one| Settlement::without_attempt(one.claim.clone(), outcome.clone()));

@@ -1,7 +1,8 @@
 //! Keeps a new copy from passing one that a [backfill](hub_core::topic::Backfill) has held.
 //!
-//! The publications of a key are leased one at a time. So the fan-out keeps their order if it releases what is held at two points:
-//! before it stores copies while a backfill closes, and after it has held copies that the leader's last release may have missed.
+//! The publications of a key are leased one at a time. So the fan-out keeps their order if it releases what
+//! is held at two points: before it stores copies while a backfill closes, and after it has held copies that
+//! the leader's last release may have missed.
 
 use hub_core::control::State;
 use hub_core::id::ServiceName;

@@ -1,7 +1,9 @@
-//! The fan-out: consumes the publications of topics, and stores a copy for each subscriber. It runs on the nodes that deliver.
+//! The fan-out: consumes the publications of topics, and stores a copy for each subscriber. It runs on the
+//! nodes that deliver.
 //!
-//! `batch` handles the publications of one topic; this module decides when. `handover` ends the holds of a backfill. After a crash,
-//! the leases on the publications expire, and the steps are repeated. The ids of copies are derived, so none is stored twice.
+//! `batch` handles the publications of one topic; this module decides when. `handover` ends the holds of a
+//! backfill. After a crash, the leases on the publications expire, and the steps are repeated. The ids of
+//! copies are derived, so none is stored twice.
 
 mod batch;
 mod handover;
@@ -32,9 +34,11 @@ use super::failure_log::log_failure;
 use super::{Registry, dead_letter_log};
 use crate::lifecycle::{ShutdownTokens, Worker};
 
-/// How often the store is asked for publications that it has not reported: delayed ones, and those of other nodes.
+/// How often the store is asked for publications that it has not reported: delayed ones, and those of other
+/// nodes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Most topics that are fanned out at a time. This bounds the memory, while one large publication holds up no other topic.
+/// Most topics that are fanned out at a time. This bounds the memory, while one large publication holds up no
+/// other topic.
 const MAX_CONCURRENT_TOPICS: usize = 8;
 
 /// The ports and settings of the fan-out.

@@ -287,7 +287,8 @@ impl HealthChecker {
         self.schedule.record_opinion(&key, round, opinion == Opinion::Agreed);
     }
 
-    /// Reports changes to the cluster, with one command at a time; the next one includes what gathers meanwhile.
+    /// Reports changes to the cluster, with one command at a time; the next one includes what gathers
+    /// meanwhile.
     fn report(&mut self) {
         // A proposal that waits for a leader would report old observations.
         if self.reporting.is_some() || !self.has_leader() {
@@ -333,7 +334,8 @@ impl HealthChecker {
 
 #[async_trait]
 impl Worker for HealthChecker {
-    /// Runs until `tokens.soft` is cancelled. Checks under way are then dropped: another node takes them over.
+    /// Runs until `tokens.soft` is cancelled. Checks under way are then dropped: another node takes them
+    /// over.
     async fn run(mut self, tokens: ShutdownTokens) {
         let mut registry = self.ports.registry.clone();
         let mut reassign = tokio::time::interval(REASSIGN_INTERVAL);

@@ -1,5 +1,5 @@
-//! Second opinions. An instance is called critical only if another live node agrees, so a node with a broken connection takes no
-//! instance out of service. This module asks other nodes, and answers them.
+//! Second opinions. An instance is called critical only if another live node agrees, so a node with a broken
+//! connection takes no instance out of service. This module asks other nodes, and answers them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,8 +45,9 @@ impl Opinion {
     }
 }
 
-/// Asks `others` in order, until one has an opinion. Without others, this node's own result is enough only while it `has_leader`:
-/// a node that has lost all others and their leader is cut off, and its failed checks only show that.
+/// Asks `others` in order, until one has an opinion. Without others, this node's own result is enough only
+/// while it `has_leader`: a node that has lost all others and their leader is cut off, and its failed checks
+/// only show that.
 pub(super) async fn second_opinion(
     neighbours: &dyn HealthPeers,
     others: &[NodeId],

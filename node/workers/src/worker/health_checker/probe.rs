@@ -10,14 +10,16 @@ use hub_outbound::{Call, CallResponse, MAX_KEPT_BODY, Outbound, SendState, deliv
 use hyper::header::{HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Method, Uri};
 
-/// What one check saw; `health` is `None` when the fault was the hub's own and says nothing about the instance.
+/// What one check saw; `health` is `None` when the fault was the hub's own and says nothing about the
+/// instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ProbeOutcome {
     pub(super) health: Option<Health>,
     pub(super) detail: Arc<str>,
 }
 
-/// Checks the instance at `url`: see [`Service::effective_check`](hub_core::registry::Service::effective_check).
+/// Checks the instance at `url`: see
+/// [`Service::effective_check`](hub_core::registry::Service::effective_check).
 pub(super) async fn probe(outbound: &Outbound, url: &str, check: &HealthCheck) -> ProbeOutcome {
     let timeout = Duration::from_secs(u64::from(check.timeout_s.max(1)));
     let path = if check.kind == CheckKind::Http { &*check.path } else { "" };

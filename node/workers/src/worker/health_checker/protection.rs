@@ -1,4 +1,5 @@
-//! Services with so few healthy instances that the others are used as well. Logs when this begins and ends, and counts them.
+//! Services with so few healthy instances that the others are used as well. Logs when this begins and ends,
+//! and counts them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The checks of this node, when each is due, and what several results in a row mean. Pure: time and randomness are arguments.
+//! The checks of this node, when each is due, and what several results in a row mean. Pure: time and
+//! randomness are arguments.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap, VecDeque};
@@ -76,8 +77,8 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Adds the checks that now belong to this node, and drops the others. A new or changed check starts at a random point of its
-    /// interval, so that checks spread out.
+    /// Adds the checks that now belong to this node, and drops the others. A new or changed check starts at a
+    /// random point of its interval, so that checks spread out.
     pub(super) fn assign(
         &mut self,
         state: &State,
@@ -147,9 +148,9 @@ impl Schedule {
         None
     }
 
-    /// The next check, if it is due. [`Self::record_result`] puts it back. `left`: how many more checks may begin. The checks of
-    /// one service never take more slots than they leave free. Otherwise, instances that do not answer would delay the checks of
-    /// all others.
+    /// The next check, if it is due. [`Self::record_result`] puts it back. `left`: how many more checks may
+    /// begin. The checks of one service never take more slots than they leave free. Otherwise, instances that
+    /// do not answer would delay the checks of all others.
     pub(super) fn pop(&mut self, now: Instant, left: usize) -> Option<DueCheck> {
         while self.next_due()? <= now {
             let Reverse((at, key, round)) = self.due.pop()?;
@@ -180,8 +181,8 @@ impl Schedule {
         }
     }
 
-    /// Counts the result of a check, and plans the next one. Returns `false` if the instance has changed, or belongs to another
-    /// node, since the check began.
+    /// Counts the result of a check, and plans the next one. Returns `false` if the instance has changed, or
+    /// belongs to another node, since the check began.
     pub(super) fn record_result(
         &mut self,
         key: &InstanceKey,
@@ -221,7 +222,8 @@ impl Schedule {
         suspects.map(suspect).collect()
     }
 
-    /// Records the opinion of another node. If it does not agree, nothing changes, and the next failed check asks again.
+    /// Records the opinion of another node. If it does not agree, nothing changes, and the next failed check
+    /// asks again.
     pub(super) fn record_opinion(&mut self, key: &InstanceKey, round: u64, agrees: bool) {
         let Some(task) = self.tasks.get_mut(key).filter(|task| task.round == round) else { return };
         if task.wanted != Some(Health::Critical) || task.second_opinion != SecondOpinion::Requested {
@@ -274,7 +276,8 @@ impl Schedule {
 }
 
 impl Task {
-    /// If the cluster's opinion has changed for another reason than this node's report, counts results from there.
+    /// If the cluster's opinion has changed for another reason than this node's report, counts results from
+    /// there.
     fn sync(&mut self, replicated: Health) {
         if self.replicated == replicated {
             return;

@@ -1,5 +1,6 @@
-//! How many messages a job may add to a target's backlog: it never fills more than half, so senders keep their part. Messages
-//! that are scheduled for later do not leave however long the job waits, so it takes half of the space beside them.
+//! How many messages a job may add to a target's backlog: it never fills more than half, so senders keep
+//! their part. Messages that are scheduled for later do not leave however long the job waits, so it takes
+//! half of the space beside them.
 
 use std::time::Duration;
 
@@ -29,7 +30,8 @@ impl BacklogBudget {
             || is_over_half(self.bytes, self.scheduled.bytes, self.limits.bytes)
     }
 
-    /// Reserves space for one message, if there is any. The last message may be larger than the rest of the budget.
+    /// Reserves space for one message, if there is any. The last message may be larger than the rest of the
+    /// budget.
     pub(super) fn try_reserve(&mut self, bytes: u64) -> bool {
         if self.is_exhausted() {
             return false;
@@ -39,7 +41,8 @@ impl BacklogBudget {
         true
     }
 
-    /// Whether the store would reject a new message. `waited`: how long the target's first due message has been waiting.
+    /// Whether the store would reject a new message. `waited`: how long the target's first due message has
+    /// been waiting.
     pub(super) fn store_would_reject(&self, bytes: u64, waited: Option<Duration>) -> bool {
         self.limits.exceeded_bound(self.depth, self.bytes, bytes, waited).is_some()
     }

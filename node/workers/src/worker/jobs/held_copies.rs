@@ -1,4 +1,5 @@
-//! Releases the copies that have waited for a [backfill](hub_core::topic::Backfill), once its job has ended, and ends its phases.
+//! Releases the copies that have waited for a [backfill](hub_core::topic::Backfill), once its job has ended,
+//! and ends its phases.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use crate::worker::failure_log::log_failure;
 
 /// How often to check whether a job has ended, or a backlog has capacity again.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How often the store is asked for held copies that the control state does not know of. A restore, a recovery, or a database that
-/// went back in time can leave those.
+/// How often the store is asked for held copies that the control state does not know of. A restore, a
+/// recovery, or a database that went back in time can leave those.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until it is dropped.
@@ -72,7 +73,8 @@ fn may_release(state: &State, SubscriptionId { topic, subscriber }: &Subscriptio
     state.restore_hold.is_none() && !waits_for_job
 }
 
-/// Releases the first copies, and ends the phase of `state` if they were the last. Returns whether more can go at once.
+/// Releases the first copies, and ends the phase of `state` if they were the last. Returns whether more can
+/// go at once.
 async fn release_batch(
     ports: &Ports,
     state: &State,

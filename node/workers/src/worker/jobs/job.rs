@@ -1,5 +1,5 @@
-//! Works on one job during one term: counts its messages, then notes a page, works on it, and reports the result together with
-//! the next page.
+//! Works on one job during one term: counts its messages, then notes a page, works on it, and reports the
+//! result together with the next page.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -157,8 +157,8 @@ impl<'a> JobRunner<'a> {
         }))
     }
 
-    /// Makes this node catch up with the store, so that its lists hold everything that existed when the job began. Any fresh read
-    /// does that.
+    /// Makes this node catch up with the store, so that its lists hold everything that existed when the job
+    /// began. Any fresh read does that.
     async fn catch_up(&self) -> Result<(), StoreError> {
         self.ports
             .store
@@ -167,7 +167,8 @@ impl<'a> JobRunner<'a> {
             .map(drop)
     }
 
-    /// A fan-out that began before the subscription leaves the subscriber out. The job must find those publications delivered.
+    /// A fan-out that began before the subscription leaves the subscriber out. The job must find those
+    /// publications delivered.
     async fn wait_for_running_fan_outs(&self, job: &Job) -> Result<(), StoreError> {
         let store = &self.ports.store;
         let leased = Filter {

@@ -1,8 +1,9 @@
 //! Bulk jobs: the node that leads `control` carries them out.
 //!
-//! This file starts and ends that work. `job` works on one job during one term, `next_page` chooses the messages of a page,
-//! `page` works on them, and `budget` says how many more messages fit into a target's backlog. `held_copies` releases what
-//! has waited for a backfill. The control state says how far each job has come: see [`hub_core::job`].
+//! This file starts and ends that work. `job` works on one job during one term, `next_page` chooses the
+//! messages of a page, `page` works on them, and `budget` says how many more messages fit into a target's
+//! backlog. `held_copies` releases what has waited for a backfill. The control state says how far each job
+//! has come: see [`hub_core::job`].
 
 #[cfg(test)]
 mod backfill_tests;
@@ -119,7 +120,8 @@ impl JobScheduler {
         let mut work = FuturesUnordered::new();
         loop {
             let now = state.borrow_and_update().clone();
-            // Restored messages keep their state until an operator has checked them. An erasure changes no state.
+            // Restored messages keep their state until an operator has checked them. An erasure changes no
+            // state.
             let may_run = |spec: &JobSpec| now.restore_hold.is_none() || spec.action == Action::Erase;
             for job in now.jobs.running().filter(|job| may_run(&job.spec)) {
                 let id = job.id;

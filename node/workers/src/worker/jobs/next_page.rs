@@ -1,7 +1,8 @@
-//! Chooses the next page of a job: as many messages as it can handle in about a second, and as fit into the backlogs.
+//! Chooses the next page of a job: as many messages as it can handle in about a second, and as fit into the
+//! backlogs.
 //!
-//! A job reads the messages of all targets with one cursor. A target without capacity is deferred: it gets a cursor of its own,
-//! and the others go on without it.
+//! A job reads the messages of all targets with one cursor. A target without capacity is deferred: it gets a
+//! cursor of its own, and the others go on without it.
 //!
 //! A job that cancels makes several passes, because it cannot cancel a message during an attempt.
 
@@ -25,8 +26,8 @@ const MIN_READ_SIZE: u32 = 100;
 
 /// How many batches without a match are read before the job reports its position.
 const MAX_EMPTY_READS: usize = 20;
-/// A job that cancels ends after this many passes in a row without a match. One pass misses a message whose attempt ends between
-/// the reads of two states.
+/// A job that cancels ends after this many passes in a row without a match. One pass misses a message whose
+/// attempt ends between the reads of two states.
 const EMPTY_PASSES: u8 = 2;
 /// How long a count of scheduled messages is reused, because counting reads all of them.
 const SCHEDULED_TTL: Duration = Duration::from_secs(5);
@@ -87,7 +88,8 @@ impl<'a> PageReader<'a> {
         }
     }
 
-    /// Splits the job's current page into sequences that may run in parallel. Messages that join or leave the same key share one.
+    /// Splits the job's current page into sequences that may run in parallel. Messages that join or leave the
+    /// same key share one.
     pub(super) async fn sequences(&mut self, job: &Job) -> Result<Vec<Vec<JobItem>>, StoreError> {
         let is_ordered = job.spec.action.fills_backlog() || job.spec.action == Action::Cancel;
         let mut sequences = Vec::new();
@@ -137,7 +139,8 @@ impl<'a> PageReader<'a> {
             blocked: BTreeSet::new(),
             has_more: false,
         };
-        // A cursor that has reached its end is not read again: messages that the job sent again may still match the spec.
+        // A cursor that has reached its end is not read again: messages that the job sent again may still
+        // match the spec.
         let own = job.deferred.iter().filter_map(|(target, cursor)| Some((Some(target), (*cursor)?)));
         let mut cursors: Vec<_> = own.chain(job.cursor.map(|cursor| (None, cursor))).collect();
         // Each cursor in turn fills the page first.
@@ -174,8 +177,8 @@ impl<'a> PageReader<'a> {
         Ok(NextPage { items: builder.items, cursor: common, deferred: builder.deferred, waits_for })
     }
 
-    /// Adds messages from `cursor` on: those of one deferred `target`, or else those of all targets that are not deferred.
-    /// Returns where to continue; `None` at the end.
+    /// Adds messages from `cursor` on: those of one deferred `target`, or else those of all targets that are
+    /// not deferred. Returns where to continue; `None` at the end.
     async fn read_from(
         &mut self,
         mut cursor: JobCursor,

@@ -1,4 +1,5 @@
-//! Works on the messages of one page: many at a time, but those of an ordering key in turn, and at the requested rate.
+//! Works on the messages of one page: many at a time, but those of an ordering key in turn, and at the
+//! requested rate.
 
 use std::time::{Duration, Instant};
 
@@ -162,8 +163,8 @@ impl PageRunner<'_> {
         })
     }
 
-    /// Stores the subscriber's copy of a publication, and then records it there. The id of the copy is derived, so a repeat after a
-    /// crash between the two stores no second one.
+    /// Stores the subscriber's copy of a publication, and then records it there. The id of the copy is
+    /// derived, so a repeat after a crash between the two stores no second one.
     async fn backfill(&self, id: MessageId) -> Result<ItemOutcome, StoreError> {
         let ports = self.ports;
         let record = ports.store.get(id, Consistency::Stale, self.deadline).await?;

@@ -245,8 +245,8 @@ async fn scheduled_messages_do_not_block_a_replay() {
     assert_eq!(harness.lead_until(JobStatus::Finished).await.counts.done, u64::from(DEAD_LETTERS));
 }
 
-/// Chooses pages for the harness's job without working on them, so that all its messages still match. `before_page` gets the
-/// number of each page. Returns the pages, until the job waits or has read everything.
+/// Chooses pages for the harness's job without working on them, so that all its messages still match.
+/// `before_page` gets the number of each page. Returns the pages, until the job waits or has read everything.
 async fn pages(harness: &Harness, before_page: impl Fn(u64)) -> Vec<Vec<u128>> {
     let seen = LeaderView { leadership: *harness.control.leadership.borrow(), leaderless_since: None };
     let ports = harness.ports(watch::channel(seen).1);

@@ -87,7 +87,8 @@ impl Handle {
         Ok(())
     }
 
-    /// The state of a service's instances that send heartbeats. Only the leader knows when the heartbeats came.
+    /// The state of a service's instances that send heartbeats. Only the leader knows when the heartbeats
+    /// came.
     #[must_use]
     pub fn reports(&self, service: &Service) -> BTreeMap<InstanceId, CheckReport> {
         let leader = self.0.control.leadership().leader;

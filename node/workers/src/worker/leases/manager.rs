@@ -141,8 +141,8 @@ impl LeaseManager {
         }
     }
 
-    /// Reports changes to the cluster, unless the term has ended: by then, another leader receives the heartbeats. Returns
-    /// whether there were any changes.
+    /// Reports changes to the cluster, unless the term has ended: by then, another leader receives the
+    /// heartbeats. Returns whether there were any changes.
     pub(super) async fn report(&self, term: u64, now: Instant) -> bool {
         let (changes, expired) = {
             let table = self.handle.shared().table.lock();

@@ -1,8 +1,9 @@
-//! Heartbeats: instances that report themselves as healthy. The leader of `control` remembers them, in memory; only changes
-//! of health go through the log, and so do the removals of instances that are critical for too long.
+//! Heartbeats: instances that report themselves as healthy. The leader of `control` remembers them, in
+//! memory; only changes of health go through the log, and so do the removals of instances that are critical
+//! for too long.
 //!
-//! `table` records heartbeats and derives the changes, `outages` knows when services came back, `manager` is the loop on the
-//! leader, and the [`Handle`] accepts heartbeats on any node.
+//! `table` records heartbeats and derives the changes, `outages` knows when services came back, `manager` is
+//! the loop on the leader, and the [`Handle`] accepts heartbeats on any node.
 
 mod handle;
 mod manager;

@@ -1,5 +1,5 @@
-//! When the last outage of each service ended. Instances recover one after the other, so the time after which a critical one is
-//! removed counts from that moment.
+//! When the last outage of each service ended. Instances recover one after the other, so the time after which
+//! a critical one is removed counts from that moment.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -48,8 +48,8 @@ impl Outages {
             removing.map(|service| (service.name.clone(), self.state_of(service, state.clock))).collect();
     }
 
-    /// When the last outage of the service ended, or eased from all instances to most. `clock` is the time of the state that the
-    /// service is from, which may be newer than the one last followed.
+    /// When the last outage of the service ended, or eased from all instances to most. `clock` is the time of
+    /// the state that the service is from, which may be newer than the one last followed.
     pub(super) fn ended(&self, service: &Service, clock: Timestamp) -> Option<Timestamp> {
         self.state_of(service, clock).outage_ended
     }

@@ -139,9 +139,10 @@ impl LeaseTable {
         changed.take(max).map(change).collect()
     }
 
-    /// Instances that have been critical for so long that they must be removed; at most `max`. A new leader first gives
-    /// each instance time to send a heartbeat. If most instances look dead at once, all stay for a day: they may come back, and
-    /// would not be registered again. After such an outage their time starts anew, and lasts for at least a round of checks.
+    /// Instances that have been critical for so long that they must be removed; at most `max`. A new leader
+    /// first gives each instance time to send a heartbeat. If most instances look dead at once, all stay for
+    /// a day: they may come back, and would not be registered again. After such an outage their time starts
+    /// anew, and lasts for at least a round of checks.
     pub(super) fn expired(
         &self,
         state: &State,

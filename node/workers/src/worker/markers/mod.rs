@@ -1,5 +1,6 @@
-//! Notices an external database that went back in time. The leader of `control` writes markers to it and records them in the
-//! control state: every second while messages change, and before each step of a saga or transaction that relies on the database.
+//! Notices an external database that went back in time. The leader of `control` writes markers to it and
+//! records them in the control state: every second while messages change, and before each step of a saga or
+//! transaction that relies on the database.
 
 mod writer;
 
@@ -37,8 +38,8 @@ impl Markers {
         self.0.is_some()
     }
 
-    /// Waits for a new marker. From then on, the cluster notices if the database loses a write that it had at this call. Fails if
-    /// it has lost one already. Calls that arrive together share a marker.
+    /// Waits for a new marker. From then on, the cluster notices if the database loses a write that it had at
+    /// this call. Fails if it has lost one already. Calls that arrive together share a marker.
     pub(super) async fn record(&self) -> Result<(), StoreError> {
         let Some(shared) = &self.0 else { return Ok(()) };
         let failed =
@@ -60,8 +61,8 @@ impl Markers {
         Ok(primary_since.is_none_or(|since| time <= since))
     }
 
-    /// Reports the messages of transactions that the store does not have, each with the time of its decision. A held message
-    /// is never deleted, so the retention explains only those that were decided long ago.
+    /// Reports the messages of transactions that the store does not have, each with the time of its decision.
+    /// A held message is never deleted, so the retention explains only those that were decided long ago.
     pub(super) async fn report_missing(
         &self,
         messages: Vec<(TransactionId, MessageId, Timestamp)>,

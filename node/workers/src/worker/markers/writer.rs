@@ -115,7 +115,8 @@ impl MarkerWriter {
         }
     }
 
-    /// The last step replaces the lost marker. If this node dies before it, the next leader finds the same loss.
+    /// The last step replaces the lost marker. If this node dies before it, the next leader finds the same
+    /// loss.
     async fn report_rewind(&self, lost: Marker, since: Timestamp) -> Result<(), StepError> {
         let ports = &self.shared.ports;
         tracing::error!(%since, "the database went back in time: see `message-hub overview`");

@@ -1,9 +1,9 @@
-//! The projector: on the node that leads `control`, it keeps projections of the breakers, or of the transactions, for programs
-//! that query the database or Redis.
+//! The projector: on the node that leads `control`, it keeps projections of the breakers, or of the
+//! transactions, for programs that query the database or Redis.
 //!
-//! A new leader writes all rows once, and removes those whose original is gone. This corrects whatever was left half done,
-//! or was changed by hand to an older state, or was lost since. Each row carries the log index of its state, so that no
-//! former leader overwrites it. Nothing waits for the projections.
+//! A new leader writes all rows once, and removes those whose original is gone. This corrects whatever was
+//! left half done, or was changed by hand to an older state, or was lost since. Each row carries the log
+//! index of its state, so that no former leader overwrites it. Nothing waits for the projections.
 
 mod projection;
 
@@ -136,7 +136,8 @@ impl<S: Projection> Projector<S> {
         Ok(())
     }
 
-    /// Writes lost rows again. Without a response, it is unknown whether rows were lost; the next check will show.
+    /// Writes lost rows again. Without a response, it is unknown whether rows were lost; the next check will
+    /// show.
     async fn verify(&mut self) {
         let Some(checkpoint) = &self.checkpoint else { return };
         let count = S::count(&checkpoint.state);

@@ -56,7 +56,8 @@ pub trait Projection: Send + Sync + 'static {
     ) -> Result<bool, ProjectionError>;
 }
 
-/// Each service that the hub pushes to has a breaker, as in the API. The state has a record only of those that have changed.
+/// Each service that the hub pushes to has a breaker, as in the API. The state has a record only of those
+/// that have changed.
 fn has_breaker(state: &State, name: &ServiceName) -> bool {
     state.breakers.contains_key(name) || state.services.get(name).is_some_and(|service| service.is_pushed())
 }
@@ -173,7 +174,8 @@ impl Projection for TransactionRows {
         }
     }
 
-    /// An ended transaction is forgotten later, but its row stays. A row must be removed only if the end was not projected.
+    /// An ended transaction is forgotten later, but its row stays. A row must be removed only if the end was
+    /// not projected.
     fn retained_keys(before: Option<&State>, now: &State) -> Option<Vec<TransactionId>> {
         let has_removals = |before: &State| {
             let ended = |id| before.transactions.get(id).is_none_or(|old| old.status().is_final());

@@ -1,7 +1,7 @@
 //! The rescheduler: on the node that leads `control`, it makes planned retries due when their target is back.
 //!
-//! The replicated state says which services came back, so nothing depends on the process that noticed it: if the leader dies
-//! before the retries are due, the next one does it. Doing it twice changes nothing.
+//! The replicated state says which services came back, so nothing depends on the process that noticed it: if
+//! the leader dies before the retries are due, the next one does it. Doing it twice changes nothing.
 
 mod plan;
 
@@ -25,12 +25,13 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_BATCH_SIZE: u32 = 1_000;
 /// Maximum calls in progress.
 const MAX_CONCURRENT_CALLS: usize = 8;
-/// The delay between two checks of the state, which changes hundreds of times a second under load, and between two calls for the
-/// same service, so that others get their turn.
+/// The delay between two checks of the state, which changes hundreds of times a second under load, and
+/// between two calls for the same service, so that others get their turn.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 /// The backoff after the store failed.
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
-/// A new leader also handles services that came back up to this long ago, because its predecessor may not have done so.
+/// A new leader also handles services that came back up to this long ago, because its predecessor may not
+/// have done so.
 const LOOKBACK_WINDOW: Duration = Duration::from_secs(60);
 
 /// The ports of the rescheduler.
@@ -73,7 +74,8 @@ impl RetryRescheduler {
         }
     }
 
-    /// Makes one call for each service whose round is due. Returns when to check again if nothing changes before.
+    /// Makes one call for each service whose round is due. Returns when to check again if nothing changes
+    /// before.
     async fn run_due_rounds(&mut self) -> Option<Duration> {
         if !self.ports.leadership.borrow_and_update().leadership.ready {
             self.plan = None;

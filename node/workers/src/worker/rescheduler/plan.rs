@@ -1,5 +1,5 @@
-//! Decides for which services retries are made due, and when. A service that keeps going down and coming back has to wait longer
-//! each time.
+//! Decides for which services retries are made due, and when. A service that keeps going down and coming back
+//! has to wait longer each time.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -14,8 +14,8 @@ use hub_core::time::Timestamp;
 const ROUND_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
 /// A service that had no round for this long starts with the initial backoff again.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(900);
-/// The round for a consumer's start is repeated after each of these delays in turn. In a rolling deploy, the broken consumer still
-/// runs at first, and takes most of the messages.
+/// The round for a consumer's start is repeated after each of these delays in turn. In a rolling deploy, the
+/// broken consumer still runs at first, and takes most of the messages.
 const REPEAT_DELAYS: [Duration; 3] =
     [Duration::from_secs(10), Duration::from_secs(20), Duration::from_secs(60)];
 

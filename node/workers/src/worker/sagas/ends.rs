@@ -1,5 +1,5 @@
-//! Stores the messages that announce the ends of sagas. A new leader stores them again for all ended sagas in the control state,
-//! and the store recognises their ids.
+//! Stores the messages that announce the ends of sagas. A new leader stores them again for all ended sagas in
+//! the control state, and the store recognises their ids.
 
 use hub_core::message::NewMessage;
 use hub_core::port::AcceptMode;

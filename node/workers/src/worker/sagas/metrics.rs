@@ -1,4 +1,5 @@
-//! Metrics of sagas. The leader counts their ends. Each scrape of any node reads the gauges from the control state.
+//! Metrics of sagas. The leader counts their ends. Each scrape of any node reads the gauges from the control
+//! state.
 
 use std::sync::Arc;
 

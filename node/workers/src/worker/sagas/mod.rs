@@ -1,4 +1,5 @@
-//! Drives sagas on the leader of `control`, and moves those that have ended to the archive. [`hub_core::saga`] decides what to do.
+//! Drives sagas on the leader of `control`, and moves those that have ended to the archive.
+//! [`hub_core::saga`] decides what to do.
 
 mod ends;
 mod metrics;
@@ -88,8 +89,8 @@ impl SagaDriver {
         }
     }
 
-    /// Archives the sagas that have ended, and forgets the old ones. An external database gets them at once, so that a failover in
-    /// the minute before they are forgotten cannot lose their idempotency keys.
+    /// Archives the sagas that have ended, and forgets the old ones. An external database gets them at once,
+    /// so that a failover in the minute before they are forgotten cannot lose their idempotency keys.
     async fn archive_ended(
         &self,
         earlier: &Archived,

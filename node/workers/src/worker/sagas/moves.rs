@@ -16,7 +16,8 @@ use crate::worker::failure_log::log_failure;
 use crate::worker::markers::Markers;
 use crate::worker::watcher::{Until, Watcher};
 
-/// Most calls to the store at a time. A new leader has work for every open saga, and must not crowd out the senders.
+/// Most calls to the store at a time. A new leader has work for every open saga, and must not crowd out the
+/// senders.
 const MAX_CONCURRENT_CALLS: usize = 256;
 
 pub(super) struct MoveRunner {
@@ -106,8 +107,8 @@ impl MoveRunner {
         let instruction = self.instruction_from_store(saga).await?;
 
         if matches!(instruction, Instruction::Report(_)) && self.markers.is_active() {
-            // The saga goes on only from an end that the database cannot lose unnoticed. The second read shows a failover between
-            // the first one and the marker.
+            // The saga goes on only from an end that the database cannot lose unnoticed. The second read
+            // shows a failover between the first one and the marker.
             self.markers.record().await?;
             if self.instruction_from_store(saga).await? != instruction {
                 return Err(StoreError::Unknown("the end of the message has changed".to_owned()).into());
@@ -147,7 +148,8 @@ impl MoveRunner {
         Ok(Some(observation))
     }
 
-    /// Calls the store when it is this task's turn. The wait counts towards the deadline, so no call acts on an old decision.
+    /// Calls the store when it is this task's turn. The wait counts towards the deadline, so no call acts on
+    /// an old decision.
     async fn limited<T, F: Future<Output = Result<T, StoreError>>>(
         &self,
         call: impl FnOnce(Instant) -> F,

@@ -1,4 +1,5 @@
-//! Metrics of schedules. The leader counts their runs. Each scrape of any node reads the gauge from the control state.
+//! Metrics of schedules. The leader counts their runs. Each scrape of any node reads the gauge from the
+//! control state.
 
 use hub_core::control::State;
 use hub_core::schedule::SkipReason;

@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 pub struct RunLimiter {
     cache: Arc<dyn SharedCache>,
     rates: Reloadable<Rates>,
-    /// A fair lock for each flow: frequent schedules cannot starve a rare one, and a busy target holds up no other.
+    /// A fair lock for each flow: frequent schedules cannot starve a rare one, and a busy target holds up no
+    /// other.
     queues: Mutex<HashMap<Flow, Arc<tokio::sync::Mutex<()>>>>,
 }
 

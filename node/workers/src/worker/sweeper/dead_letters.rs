@@ -1,5 +1,5 @@
-//! How long dead letters are kept. A round first drops those that are too old. Then it adds up the others: while they
-//! exceed the limit, the service with the most bytes loses its oldest.
+//! How long dead letters are kept. A round first drops those that are too old. Then it adds up the others:
+//! while they exceed the limit, the service with the most bytes loses its oldest.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -24,7 +24,8 @@ const MAX_PAGE_SIZE: u32 = 5_000;
 const MIN_PAGE_SIZE: u32 = 100;
 /// How many sizes the pages of all services hold together, unless there are very many services.
 const SIZES_IN_MEMORY: usize = 100_000;
-/// Earlier versions kept dead letters forever. After an upgrade nothing is dropped for this long, so that operators can decide.
+/// Earlier versions kept dead letters forever. After an upgrade nothing is dropped for this long, so that
+/// operators can decide.
 const UPGRADE_GRACE_PERIOD: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// How many services a log line names.
 const MAX_LOGGED_SERVICES: usize = 10;
@@ -121,7 +122,8 @@ impl DeadLetterRetention {
         let started = ports.clock.instant();
         let is_summing = matches!(self.step, Step::SumSizes(..));
         let is_over = self.take_step(ports, batch_size).await;
-        // The time spent dropping does not lengthen the interval: meanwhile, more could die than were dropped.
+        // The time spent dropping does not lengthen the interval: meanwhile, more could die than were
+        // dropped.
         if is_summing {
             self.worked += ports.clock.instant().saturating_duration_since(started);
         }

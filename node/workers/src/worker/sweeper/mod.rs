@@ -1,4 +1,5 @@
-//! The sweeper: on the node in charge of the messages, it ends those whose time is over, and deletes old ones.
+//! The sweeper: on the node in charge of the messages, it ends those whose time is over, and deletes old
+//! ones.
 
 mod dead_letters;
 
@@ -52,8 +53,9 @@ pub struct Options {
     pub limit: u32,
     /// While sweeps are quick and leave more to do, their limit doubles up to this; default 1,000.
     pub max_limit: u32,
-    /// The longest interval; default 5 s. A message written since the last sweep may end earlier than that sweep knew, and is
-    /// then ended late by up to this interval. (In any case, no attempt starts after the end.)
+    /// The longest interval; default 5 s. A message written since the last sweep may end earlier than that
+    /// sweep knew, and is then ended late by up to this interval. (In any case, no attempt starts after the
+    /// end.)
     pub max_interval: Duration,
 }
 
@@ -85,7 +87,8 @@ pub struct Ports {
     pub transactions: Arc<dyn TransactionStore>,
     /// The leader of the messages, if a group stores them: a new leader sweeps at once.
     pub leadership: Option<watch::Receiver<LeaderView>>,
-    /// Whether results of attempts wait for the store. A sweep ends expired leases, and the store then ignores such a result.
+    /// Whether results of attempts wait for the store. A sweep ends expired leases, and the store then
+    /// ignores such a result.
     pub has_pending_results: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The control state.
     pub registry: Registry,
@@ -117,7 +120,8 @@ impl Options {
         Ok(Sweeper { messages: MessageSweeper { options: self, ports, swept }, dead_letters })
     }
 
-    /// The limit after a sweep. With a fixed one, the fixed cost of each sweep would bound the rate of deletions.
+    /// The limit after a sweep. With a fixed one, the fixed cost of each sweep would bound the rate of
+    /// deletions.
     fn next_limit(&self, limit: u32, result: &Result<SweepReport, StoreError>, elapsed: Duration) -> u32 {
         let next = match result {
             Ok(report) if report.more && elapsed < QUICK_SWEEP => limit.saturating_mul(2),
@@ -211,7 +215,8 @@ impl MessageSweeper {
         self.ports.store.sweep(&registered, retention, limit, deadline).await
     }
 
-    /// Deletes some of the old records of what operators did, and some of the old transactions. Returns when to continue.
+    /// Deletes some of the old records of what operators did, and some of the old transactions. Returns when
+    /// to continue.
     async fn purge(&self) -> Duration {
         match self.purge_batch().await {
             Ok(true) => BATCH_DELAY,

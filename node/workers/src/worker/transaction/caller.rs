@@ -1,5 +1,6 @@
-//! Calls participants until they answer: one call per branch at a time, with backoff, and within the participant's limit on
-//! concurrent calls. An open breaker does not stop the calls: a participant that has voted needs the decision.
+//! Calls participants until they answer: one call per branch at a time, with backoff, and within the
+//! participant's limit on concurrent calls. An open breaker does not stop the calls: a participant that has
+//! voted needs the decision.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,12 +35,13 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 /// The longest backoff while votes are collected.
 const MAX_VOTE_BACKOFF: Duration = Duration::from_secs(1);
-/// The longest backoff while a decision is delivered: a participant that returns gets the decision within this time.
+/// The longest backoff while a decision is delivered: a participant that returns gets the decision within
+/// this time.
 const MAX_DECISION_BACKOFF: Duration = Duration::from_secs(5);
 /// The delay between two calls to a branch whose responses make no sense.
 pub(super) const STUCK_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// After this many unclear responses, operators see the cause. The first ones may come from a proxy or a broken connection, so
-/// the call is just repeated.
+/// After this many unclear responses, operators see the cause. The first ones may come from a proxy or a
+/// broken connection, so the call is just repeated.
 const MAX_UNCLEAR_RESPONSES: usize = 6;
 /// The delay before an open breaker is checked again.
 const BREAKER_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -68,8 +70,9 @@ struct Unregistered;
 /// What a call is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CallPurpose {
-    /// The vote of a participant, or how it has ended. `failed`: an earlier call for the same purpose failed, and the breaker
-    /// has counted that. One transaction must not open a breaker by itself, which would abort others.
+    /// The vote of a participant, or how it has ended. `failed`: an earlier call for the same purpose failed,
+    /// and the breaker has counted that. One transaction must not open a breaker by itself, which would abort
+    /// others.
     Vote { failed: bool },
     /// The delivery of a decision.
     Decision,
@@ -147,8 +150,8 @@ pub(super) struct ParticipantCaller {
 }
 
 impl ParticipantCaller {
-    /// Asks a participant for its vote until it answers; `None` once the deadline has passed. No request is sent after the
-    /// deadline.
+    /// Asks a participant for its vote until it answers; `None` once the deadline has passed. No request is
+    /// sent after the deadline.
     pub(super) async fn collect_vote(&self, task: &BranchTask) -> Option<Vote> {
         let left = task.deadline.since(self.clock.now());
         tokio::time::timeout(left, self.request_vote(task)).await.ok()
@@ -210,13 +213,14 @@ impl ParticipantCaller {
                 Phase2Result::Working => None,
                 Phase2Result::Unknown => Some(decision),
             };
-            // A participant keeps its locks until it has the decision, so it gets no longer backoff even if it asks for one.
+            // A participant keeps its locks until it has the decision, so it gets no longer backoff even if
+            // it asks for one.
             self.back_off(&mut backoff, None).await;
         }
     }
 
-    /// Asks a participant for the outcome that it knows, until it answers; `None` if it knows none. The cluster may have lost the
-    /// decision.
+    /// Asks a participant for the outcome that it knows, until it answers; `None` if it knows none. The
+    /// cluster may have lost the decision.
     pub(super) async fn query_outcome(&self, task: &BranchTask) -> Option<Outcome> {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_DECISION_BACKOFF);
         let mut has_failed = false;
@@ -245,7 +249,8 @@ impl ParticipantCaller {
         }
     }
 
-    /// Waits before the decision is sent to a branch again. The wait ends early if a removed service registers again.
+    /// Waits before the decision is sent to a branch again. The wait ends early if a removed service
+    /// registers again.
     pub(super) async fn wait_before_resend(&self, service: &ServiceName, delay: Duration) {
         let mut registry = self.registry.clone();
         let registered_at = |state: &State| state.services.get(service).map(|found| found.created_at);
@@ -272,7 +277,8 @@ impl ParticipantCaller {
         called.map_or(CallResult::NoResponse("not_registered"), |called| called.response)
     }
 
-    /// Waits before a call is repeated: for as long as the participant `requested`, and then for the usual backoff.
+    /// Waits before a call is repeated: for as long as the participant `requested`, and then for the usual
+    /// backoff.
     async fn back_off(&self, backoff: &mut Backoff, requested: Option<Duration>) {
         let delay = backoff.next_delay();
         let spread = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
@@ -327,8 +333,8 @@ impl ParticipantCaller {
         self.registry.borrow().services.get(name).cloned().ok_or(Unregistered)
     }
 
-    /// Makes one request, once there is a slot for it and the breaker lets it through. Calls to participants may bypass an open
-    /// breaker.
+    /// Makes one request, once there is a slot for it and the breaker lets it through. Calls to participants
+    /// may bypass an open breaker.
     async fn call_service(
         &self,
         name: &ServiceName,
@@ -388,8 +394,8 @@ impl ParticipantCaller {
         Ok(CallOutcome { response, retry_after, failed })
     }
 
-    /// Sends the request. Returns the response, what it says about the service, and how long the service asked its callers to
-    /// wait.
+    /// Sends the request. Returns the response, what it says about the service, and how long the service
+    /// asked its callers to wait.
     async fn send(
         &self,
         service: &Service,
@@ -462,9 +468,10 @@ impl ParticipantCaller {
         }
     }
 
-    /// Why it makes no sense to begin asking this participant now, as shown to operators; `None` if it does. The hub then aborts
-    /// the transaction before it asks anybody, or the other participants would keep their locks while it waits. Once anybody has
-    /// been asked, a failing health check or an open breaker no longer counts as a no: the participant may have voted already.
+    /// Why it makes no sense to begin asking this participant now, as shown to operators; `None` if it does.
+    /// The hub then aborts the transaction before it asks anybody, or the other participants would keep their
+    /// locks while it waits. Once anybody has been asked, a failing health check or an open breaker no longer
+    /// counts as a no: the participant may have voted already.
     pub(super) fn unavailable_reason(&self, name: &ServiceName) -> Option<&'static str> {
         let withdrawn = self.withdrawal_reason(name);
         if withdrawn.is_some() {
@@ -478,7 +485,8 @@ impl ParticipantCaller {
         }
     }
 
-    /// Whether the breaker lets no call through. Once it may be probed, the caller waits for the probe instead.
+    /// Whether the breaker lets no call through. Once it may be probed, the caller waits for the probe
+    /// instead.
     fn is_breaker_blocking(&self, service: &Service) -> bool {
         if !matches!(self.breakers.limit(service).gate, Gate::BlockedUntil(_)) {
             return false;
@@ -496,8 +504,8 @@ impl ParticipantCaller {
         !matches!(self.breakers.limit(service).gate, Gate::Allow(_)) && !is_forced(&self.registry.borrow())
     }
 
-    /// Asks the cluster for the probe of an open breaker, if one is due. The next call is then the probe, which must begin within
-    /// seconds.
+    /// Asks the cluster for the probe of an open breaker, if one is due. The next call is then the probe,
+    /// which must begin within seconds.
     async fn request_probe(&self, service: &Service) {
         if let Gate::RequestProbe { epoch } = self.breakers.limit(service).gate {
             self.breakers.request_probe(service, epoch);

@@ -1,5 +1,5 @@
-//! Asks senders whether to release or discard their held messages, and writes their decisions. Each sender has its own queue and
-//! gets one check-back at a time, so a slow sender delays only its own messages.
+//! Asks senders whether to release or discard their held messages, and writes their decisions. Each sender
+//! has its own queue and gets one check-back at a time, so a slow sender delays only its own messages.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -129,7 +129,8 @@ impl<'a> CheckBacks<'a> {
         }
     }
 
-    /// Works until all queues are empty and all decisions are written. If it is dropped, the next call continues.
+    /// Works until all queues are empty and all decisions are written. If it is dropped, the next call
+    /// continues.
     pub(super) async fn drain(&mut self) {
         while let Some(event) = self.tasks.next().await {
             match event {
@@ -175,7 +176,8 @@ impl<'a> CheckBacks<'a> {
         self.unwritten.push((held.id, resolution));
     }
 
-    /// Without a clear response, the message stays held. Logs a response only if it differs from the last one.
+    /// Without a clear response, the message stays held. Logs a response only if it differs from the last
+    /// one.
     fn retry_later(&mut self, held: &HeldMessage, revision: u64, response: CallResult) {
         if self.undecided.get(&held.id).is_none_or(|last| last.response != response) {
             tracing::warn!(message_id = %held.id, sender = %held.sender, answer = ?response, "a held message is waiting for its sender's decision");
@@ -223,9 +225,9 @@ impl<'a> CheckBacks<'a> {
         }
     }
 
-    /// The last check-back about a message, unless the sender may give another response by now: it was silent and has come back
-    /// since, or its registration has changed. Registering again without a change counts only if it was silent, because some
-    /// services do that all the time.
+    /// The last check-back about a message, unless the sender may give another response by now: it was silent
+    /// and has come back since, or its registration has changed. Registering again without a change counts
+    /// only if it was silent, because some services do that all the time.
     fn last_attempt(&self, held: &HeldMessage) -> Option<&Undecided> {
         let last = self.undecided.get(&held.id)?;
         let state = self.ports.registry.borrow();

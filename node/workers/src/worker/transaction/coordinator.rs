@@ -1,4 +1,5 @@
-//! Drives transactions on one node at a time: the leader of the control group, once it has applied an entry of its own term.
+//! Drives transactions on one node at a time: the leader of the control group, once it has applied an entry
+//! of its own term.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,7 +96,8 @@ impl Coordinator {
                 let session = Session::new(&self.ports, &self.caller, seen.term);
                 let resolver = HeldMessageResolver::new(&self.ports, &self.caller);
                 tokio::select! {
-                    // Transactions may have been paused while the leadership was confirmed, so check that first.
+                    // Transactions may have been paused while the leadership was confirmed, so check that
+                    // first.
                     biased;
                     () = self.wait_until(State::transactions_paused) => {
                         tracing::info!("transactions are paused: no participant is called");
@@ -113,8 +115,9 @@ impl Coordinator {
         }
     }
 
-    /// Waits until a majority confirms that this node's state is current. Otherwise, a deposed leader that does not know it yet
-    /// would call the participants of transactions that its successor has already decided.
+    /// Waits until a majority confirms that this node's state is current. Otherwise, a deposed leader that
+    /// does not know it yet would call the participants of transactions that its successor has already
+    /// decided.
     async fn confirm_leadership(&self) {
         while let Err(error) =
             self.ports.control.read_barrier(self.ports.clock.instant() + CONFIRM_TIMEOUT).await
@@ -143,8 +146,8 @@ impl Coordinator {
 
 #[async_trait]
 impl Worker for Coordinator {
-    /// Runs until `tokens.soft` is cancelled. Calls in progress may be cut off, because the next leader repeats them for all open
-    /// transactions.
+    /// Runs until `tokens.soft` is cancelled. Calls in progress may be cut off, because the next leader
+    /// repeats them for all open transactions.
     async fn run(self, tokens: ShutdownTokens) {
         tokens.soft.run_until_cancelled(self.drive()).await;
     }

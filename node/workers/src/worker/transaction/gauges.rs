@@ -1,4 +1,5 @@
-//! The transactions of the cluster as metrics. Each scrape reads them from the control state, so they cannot differ from it.
+//! The transactions of the cluster as metrics. Each scrape reads them from the control state, so they cannot
+//! differ from it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Finds out what to do with messages that have been held for a long time: their sender died before they joined a transaction,
-//! their transaction is not known here, or their sender has not decided yet. [`super::check_back`] asks those senders.
+//! Finds out what to do with messages that have been held for a long time: their sender died before they
+//! joined a transaction, their transaction is not known here, or their sender has not decided yet.
+//! [`super::check_back`] asks those senders.
 
 use std::collections::{HashMap, HashSet};
 use std::pin::pin;
@@ -51,8 +52,8 @@ impl<'a> HeldMessageResolver<'a> {
         }
     }
 
-    /// Waits for `delay`, scans the held messages, and queues the check-backs to their senders. The check-backs of earlier scans
-    /// continue meanwhile, and no scan waits for them.
+    /// Waits for `delay`, scans the held messages, and queues the check-backs to their senders. The
+    /// check-backs of earlier scans continue meanwhile, and no scan waits for them.
     pub(super) async fn scan_after(&mut self, delay: impl Future<Output = ()>) -> Result<(), StoreError> {
         let mut scan = pin!(async {
             delay.await;
@@ -90,7 +91,8 @@ struct Scanner<'a> {
 }
 
 impl Scanner<'_> {
-    /// Ends the holds that transactions have decided. Returns the messages whose sender's decision is overdue.
+    /// Ends the holds that transactions have decided. Returns the messages whose sender's decision is
+    /// overdue.
     async fn scan(&mut self) -> Result<Vec<CheckBack>, StoreError> {
         let now = self.ports.clock.now();
         let mut after = None;
@@ -165,10 +167,11 @@ impl Scanner<'_> {
         Ok(resolution)
     }
 
-    /// Keeps a message held if its transaction was not found, and warns once. The transaction may have committed: another cluster
-    /// may have begun it, or this one may have lost it in a restore or a recovery. The id does not always show that, because a
-    /// recovered cluster keeps its own id and reuses the lost log indexes. There is hardly any other cause: the archive has every
-    /// transaction that ended within the last week.
+    /// Keeps a message held if its transaction was not found, and warns once. The transaction may have
+    /// committed: another cluster may have begun it, or this one may have lost it in a restore or a recovery.
+    /// The id does not always show that, because a recovered cluster keeps its own id and reuses the lost log
+    /// indexes. There is hardly any other cause: the archive has every transaction that ended within the last
+    /// week.
     fn keep_held(&mut self, held: &HeldMessage, id: TransactionId, now: Timestamp) {
         if self.lost.insert(held.id, now.plus(LOST_RECHECK_INTERVAL)).is_none() {
             tracing::warn!(

@@ -1,6 +1,7 @@
-//! The calls to one participant: how many at a time, and how they get past an open breaker. A breaker may stay open for minutes
-//! after the participant is back, and all that time the participants would keep the transaction's locks. So one call at a time
-//! is tried despite the breaker, with a short backoff, and as soon as one succeeds the others follow.
+//! The calls to one participant: how many at a time, and how they get past an open breaker. A breaker may
+//! stay open for minutes after the participant is back, and all that time the participants would keep the
+//! transaction's locks. So one call at a time is tried despite the breaker, with a short backoff, and as soon
+//! as one succeeds the others follow.
 
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
@@ -15,8 +16,8 @@ const SLOW_START_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The backoff after a failed attempt.
 const PROBE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
-/// The calls to one participant, by kind. A participant may be unable to vote until a decision frees a lock, so no decision waits
-/// behind calls for votes.
+/// The calls to one participant, by kind. A participant may be unable to vote until a decision frees a lock,
+/// so no decision waits behind calls for votes.
 #[derive(Default)]
 pub(super) struct CallLimiters {
     /// Those that ask: participants for their votes, and senders about held messages.
@@ -33,7 +34,8 @@ pub(super) struct CallLimiter {
     in_flight: AtomicU16,
     /// Wakes the next caller, because a slot is free.
     released: Notify,
-    /// The number of attempts that have failed in a row. The caller that tries holds the lock until the response arrives.
+    /// The number of attempts that have failed in a row. The caller that tries holds the lock until the
+    /// response arrives.
     probe_lock: Mutex<u32>,
     /// Whether the last attempt succeeded.
     last_succeeded: AtomicBool,
@@ -57,8 +59,8 @@ pub(super) struct BreakerBypass<'a> {
 }
 
 impl CallLimiter {
-    /// Waits for a slot. Callers get one in the order in which they came. `slow_start`: how many calls at a time the participant
-    /// may get now, if its breaker has just closed.
+    /// Waits for a slot. Callers get one in the order in which they came. `slow_start`: how many calls at a
+    /// time the participant may get now, if its breaker has just closed.
     pub(super) async fn acquire(&self, slow_start: impl Fn() -> Option<u16>) -> CallSlot<'_> {
         let _next = self.queue_lock.lock().await;
         while self.in_flight.load(Ordering::Acquire)

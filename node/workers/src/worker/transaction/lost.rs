@@ -1,5 +1,6 @@
-//! Looks for decisions that the cluster lost in a recovery or a restore. A participant that has followed such a decision still
-//! knows it. The cluster then makes the same decision again, so that the others follow it, too.
+//! Looks for decisions that the cluster lost in a recovery or a restore. A participant that has followed such
+//! a decision still knows it. The cluster then makes the same decision again, so that the others follow it,
+//! too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +49,8 @@ impl DecisionSearch {
         }
     }
 
-    /// Finds a participant that has committed or rolled back; `None` once all have answered that they have not.
+    /// Finds a participant that has committed or rolled back; `None` once all have answered that they have
+    /// not.
     async fn find(&self) -> Option<(BranchId, Outcome)> {
         // Participants that only read are never told a decision.
         let writers = self.transaction.branches.iter().filter(|branch| !branch.participant.read_only);
@@ -72,8 +74,8 @@ impl DecisionSearch {
         Some((task.participant.id, outcome))
     }
 
-    /// The commands that tell the cluster what was found. They share one log entry. So if this node dies, the next leader either
-    /// finds the decision there, or asks the participants again.
+    /// The commands that tell the cluster what was found. They share one log entry. So if this node dies, the
+    /// next leader either finds the decision there, or asks the participants again.
     fn commands(&self, found: Option<(BranchId, Outcome)>) -> Vec<TransactionCommand> {
         use TransactionCommand as C;
         let id = self.transaction.id;
@@ -88,8 +90,8 @@ impl DecisionSearch {
             Some((_, Outcome::Committed)) if self.transaction.status() == Status::Prepared => {
                 vec![were_asked, commit]
             }
-            // One has committed, so all had voted yes. If another participant joins at this moment, its vote is missing, and the
-            // search begins again.
+            // One has committed, so all had voted yes. If another participant joins at this moment, its vote
+            // is missing, and the search begins again.
             Some((_, Outcome::Committed)) => {
                 let yes = |branch: &Branch| (branch.participant.id.clone(), Vote::Prepared);
                 vec![commit, voted(self.transaction.branches.iter().map(yes).collect())]

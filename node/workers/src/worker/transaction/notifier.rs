@@ -1,5 +1,5 @@
-//! Reports the progress of transactions and sagas to waiting clients. One task looks for changes in each new state; a client
-//! sleeps until its own transaction or saga has changed.
+//! Reports the progress of transactions and sagas to waiting clients. One task looks for changes in each new
+//! state; a client sleeps until its own transaction or saga has changed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -44,7 +44,8 @@ impl LocalNotifier {
         Waiter { notifier: self, id, notify }
     }
 
-    /// This node's version, unless it is older than the one the client knows. The status of a transaction only ever advances.
+    /// This node's version, unless it is older than the one the client knows. The status of a transaction
+    /// only ever advances.
     fn newer(&self, last_seen: &Arc<Transaction>) -> Option<Arc<Transaction>> {
         let state = self.state.borrow();
         let here = state.transactions.get(last_seen.id)?;

@@ -1,5 +1,6 @@
-//! Drives all transactions during one term of leadership: follows the state, does what it requires, and reports the results to
-//! the cluster. A new leader knows nothing of earlier calls, so it begins with every open transaction, oldest first.
+//! Drives all transactions during one term of leadership: follows the state, does what it requires, and
+//! reports the results to the cluster. A new leader knows nothing of earlier calls, so it begins with every
+//! open transaction, oldest first.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -38,7 +39,8 @@ const MAX_BATCH_BRANCHES: usize = 10_000;
 const MAX_SETTLE_BATCH: usize = 2_000;
 /// A new leader extends the time for votes by this much, so that an election by itself aborts nothing.
 const ELECTION_GRACE: Duration = Duration::from_secs(2);
-/// Maximum number of ended transactions that stay in the state because an operator must settle them. Older ones are archived.
+/// Maximum number of ended transactions that stay in the state because an operator must settle them. Older
+/// ones are archived.
 const MAX_RETAINED_SPLITS: usize = 10_000;
 /// How long to sleep when nothing is due.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -58,7 +60,8 @@ enum Completion {
     Archived(Vec<Arc<Transaction>>, Result<(), StoreError>),
 }
 
-/// The votes on a transaction while they are collected, or the search for its lost decision. Dropping this cancels the requests.
+/// The votes on a transaction while they are collected, or the search for its lost decision. Dropping this
+/// cancels the requests.
 struct Votes {
     votes: Vec<(BranchId, Vote)>,
     missing: usize,
@@ -88,7 +91,8 @@ pub(super) struct Session<'a> {
     settling: bool,
     ended: Vec<Arc<Transaction>>,
     archiving: bool,
-    /// Ended transactions with a branch that did not follow the decision: operators see them until they are settled.
+    /// Ended transactions with a branch that did not follow the decision: operators see them until they are
+    /// settled.
     splits: BTreeSet<TransactionId>,
     work: FuturesUnordered<BoxFuture<'static, Completion>>,
 }
@@ -216,9 +220,9 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Aborts a transaction before anybody is asked to vote, if a participant is unavailable. Returns whether it did. No
-    /// participant has prepared anything, so none needs the decision. Once any of them has been asked, only the responses and
-    /// the deadline decide.
+    /// Aborts a transaction before anybody is asked to vote, if a participant is unavailable. Returns whether
+    /// it did. No participant has prepared anything, so none needs the decision. Once any of them has been
+    /// asked, only the responses and the deadline decide.
     fn abort_if_unreachable(&mut self, transaction: &Transaction) -> bool {
         let participants = || transaction.branches.iter().map(|branch| &branch.participant);
         let vote = |participant: &Participant| {
@@ -241,8 +245,8 @@ impl<'a> Session<'a> {
         self.ports.registry.borrow().may_be_decided(transaction, self.term)
     }
 
-    /// Looks for the decision on a transaction that was open when the cluster was recovered or restored. Meanwhile, the
-    /// transaction does not time out.
+    /// Looks for the decision on a transaction that was open when the cluster was recovered or restored.
+    /// Meanwhile, the transaction does not time out.
     fn search(&mut self, transaction: &Arc<Transaction>) {
         let search = DecisionSearch {
             caller: Arc::clone(self.caller),
@@ -339,8 +343,9 @@ impl<'a> Session<'a> {
         next.map_or(IDLE_TIMEOUT, |(at, _)| at.since(now).max(Duration::from_millis(1)))
     }
 
-    /// The votes on a transaction when the time for them is over. Each missing vote counts as a no, so that the transaction shows
-    /// who did not vote. `None` if no vote is missing, or if one is a no: such votes are already being reported.
+    /// The votes on a transaction when the time for them is over. Each missing vote counts as a no, so that
+    /// the transaction shows who did not vote. `None` if no vote is missing, or if one is a no: such votes
+    /// are already being reported.
     fn overdue(&self, id: TransactionId) -> Option<DriverStep> {
         let transaction = self.seen.get(id)?;
         let existing = self.votes.get(&id)?;
@@ -495,7 +500,8 @@ impl<'a> Session<'a> {
 
     fn on_end(&mut self, id: TransactionId, branch: BranchId, end: Option<BranchEnd>) {
         hub_failpoint::hit("told");
-        // The branch stays in `sending_decisions` until the cluster has recorded its end. Otherwise, it would be called again.
+        // The branch stays in `sending_decisions` until the cluster has recorded its end. Otherwise, it would
+        // be called again.
         let Some(end) = end else { return };
         let transaction = self.seen.get(id).cloned();
         // If an operator has settled it meanwhile, there is nothing to warn of.
@@ -521,8 +527,8 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Releases or drops the messages of decided transactions. No message is lost unnoticed: either it is missing now, or it precedes
-/// the marker.
+/// Releases or drops the messages of decided transactions. No message is lost unnoticed: either it is missing
+/// now, or it precedes the marker.
 async fn end_holds(
     store: &dyn TransactionStore,
     markers: &Markers,
@@ -550,8 +556,9 @@ async fn end_holds(
     markers.report_missing(missing).await
 }
 
-/// How many of these steps go into one report. The two steps of an early abort stay together: if the acknowledgement came in a
-/// later entry than the decision, the cluster would take it for a sign that the participants work.
+/// How many of these steps go into one report. The two steps of an early abort stay together: if the
+/// acknowledgement came in a later entry than the decision, the cluster would take it for a sign that the
+/// participants work.
 fn count_fitting(steps: &[DriverStep]) -> usize {
     let branches = |step: &DriverStep| match step {
         DriverStep::Voted { votes, .. } => votes.len(),

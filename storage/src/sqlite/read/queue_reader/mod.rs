@@ -23,8 +23,8 @@ use crate::sqlite::error::DbError;
 /// The due time of the messages behind the head of an ordering key.
 const BEHIND_HEAD: Timestamp = Timestamp::MAX;
 
-/// For target `?1`, the times of the messages at each rank of each priority that are due at the time `?2`. An `OFFSET` cannot
-/// come from a column, so each rank has its own part.
+/// For target `?1`, the times of the messages at each rank of each priority that are due at the time `?2`. An
+/// `OFFSET` cannot come from a column, so each rank has its own part.
 static DUE_TIMES: LazyLock<String> = LazyLock::new(|| {
     let parts = DueProfile::RANKS.map(|rank| {
         format!(

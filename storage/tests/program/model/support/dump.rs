@@ -5,7 +5,8 @@ use std::path::Path;
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, Connection, Row, SqliteConnection};
 
-/// The compared fields of a message: status, retries, claimed attempts, doubt, end, reason, and the outcomes of its attempts.
+/// The compared fields of a message: status, retries, claimed attempts, doubt, end, reason, and the outcomes
+/// of its attempts.
 pub(crate) type MessageSummary = (String, u32, u32, bool, Option<i64>, Option<String>, Vec<(u32, String)>);
 
 /// The state that is compared with the model.

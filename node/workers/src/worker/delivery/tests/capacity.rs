@@ -1,4 +1,5 @@
-//! Services that take time: the adaptive limit together with the breaker, the limit on bytes, and which limit is reported.
+//! Services that take time: the adaptive limit together with the breaker, the limit on bytes, and which limit
+//! is reported.
 
 use hub_core::concurrency::Bottleneck;
 use hub_core::delivery::RetryPolicy;

@@ -1,4 +1,5 @@
-//! All instances of a service but one fail, each way that a server can: the one that works gets the messages, and all arrive.
+//! All instances of a service but one fail, each way that a server can: the one that works gets the messages,
+//! and all arrive.
 
 use std::sync::atomic::AtomicUsize;
 
@@ -105,7 +106,8 @@ fn serve(
     url
 }
 
-/// Fails if the one of `count` instances that works does not soon get nearly all attempts, or if a message does not arrive.
+/// Fails if the one of `count` instances that works does not soon get nearly all attempts, or if a message
+/// does not arrive.
 async fn assert_healthy_share(
     (name, response, then): (&str, &'static str, AfterResponse),
     count: usize,

@@ -9,8 +9,8 @@ use super::target::{Action, Target};
 use super::*;
 
 impl Harness {
-    /// Sends a message to a separate target, and waits for it: by then, the dispatcher has done whatever it was about to do
-    /// when this was called.
+    /// Sends a message to a separate target, and waits for it: by then, the dispatcher has done whatever it
+    /// was about to do when this was called.
     pub(super) async fn send_and_wait_elsewhere(&self) {
         let target = Target::start(|_| Action::Status(200)).await;
         self.register(service("elsewhere", &[&target.url]));
@@ -243,7 +243,8 @@ async fn a_message_due_later_than_others_of_its_target_is_not_forgotten() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start_following(Options::default());
     harness.register(service("later", &[&target.url]));
-    // Both messages exist before the queue is asked. It names the target, but does not mention the second message.
+    // Both messages exist before the queue is asked. It names the target, but does not mention the second
+    // message.
     let first = harness.message("later");
     let second = harness.message("later");
     let now = harness.clock.now();

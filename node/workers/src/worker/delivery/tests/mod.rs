@@ -79,8 +79,8 @@ struct Harness {
     handle: Handle,
     breakers: breaker::Handle,
     registry: watch::Sender<State>,
-    /// The control group, which pauses services. Each command that it applies replaces what a test wrote to the registry
-    /// directly.
+    /// The control group, which pauses services. Each command that it applies replaces what a test wrote to
+    /// the registry directly.
     control: Arc<FakeControl>,
     clock: Arc<TestClock>,
     ids: Arc<Ids>,

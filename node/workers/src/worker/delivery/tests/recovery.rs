@@ -1,4 +1,5 @@
-//! A target that is back after an outage gets its messages at once, even if their next retries were planned for later.
+//! A target that is back after an outage gets its messages at once, even if their next retries were planned
+//! for later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +59,8 @@ fn ordered(change: BreakerChange) -> Command {
     Command::Breaker(BreakerCommand::Override { service: "back".parse().unwrap(), request, change })
 }
 
-/// Applies `before`, and plans a message's retry in an hour. Then checks that `back` gets the message delivered at once.
+/// Applies `before`, and plans a message's retry in an hour. Then checks that `back` gets the message
+/// delivered at once.
 async fn delivers_after(kind: CheckKind, before: Option<Command>, back: impl FnOnce(&Harness, &str)) {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;

@@ -152,7 +152,8 @@ async fn a_deferral_with_any_2xx_passes_the_claim_to_the_consumer_and_frees_the_
     harness.finish().await;
 }
 
-/// Delivers a message with `keep_reply` to a target that writes these parts of a response, with a pause between two.
+/// Delivers a message with `keep_reply` to a target that writes these parts of a response, with a pause
+/// between two.
 async fn attempt_with_reply(parts: Vec<Vec<u8>>) -> Attempt {
     let mut listener = Listener::bind();
     let url = listener.url();

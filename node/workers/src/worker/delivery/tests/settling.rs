@@ -3,7 +3,8 @@
 use super::target::{Action, Target};
 use super::*;
 
-/// Delivers a message and waits for its result to be written. The interval that begins with this write outlasts the test.
+/// Delivers a message and waits for its result to be written. The interval that begins with this write
+/// outlasts the test.
 async fn after_a_write(options: Options) -> (Harness, Target) {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options { settle_interval: Duration::from_secs(3_600), ..options }).await;

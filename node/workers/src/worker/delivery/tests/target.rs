@@ -32,7 +32,8 @@ pub(super) enum Action {
     With(u16, &'static str, String),
     /// 200 once the target is opened.
     WhenOpened,
-    /// 200 after one of these workers has spent this time on it, which it does even if the caller has given up.
+    /// 200 after one of these workers has spent this time on it, which it does even if the caller has given
+    /// up.
     Work(Arc<Semaphore>, Duration),
     /// The same, but 503 if no worker is free.
     WorkOrReject(Arc<Semaphore>, Duration),

@@ -20,7 +20,8 @@ async fn start(one: &FakeParticipant, two: &FakeParticipant) -> Harness {
 /// The calls that `one` received at the start.
 const FIRST: [&str; 2] = ["prepare", "commit"];
 
-/// Begins a transaction with both participants, of which `two` is out of reach; returns why it was rolled back.
+/// Begins a transaction with both participants, of which `two` is out of reach; returns why it was rolled
+/// back.
 async fn refused(harness: &Harness, one: &FakeParticipant) -> String {
     let began = harness.clock.instant();
     let permit = harness.begin(&["one", "two"], Some(RequestedPhase::Commit), 60);

@@ -1,4 +1,5 @@
-//! Senders of held messages, which are asked for their decision, and the headers that every called service gets.
+//! Senders of held messages, which are asked for their decision, and the headers that every called service
+//! gets.
 
 use hub_core::breaker::{Phase, Probe, Record};
 use hub_core::control::Registration;

@@ -1,4 +1,5 @@
-//! A participant that did not follow the decision: the transaction stays visible until an operator has settled it by hand.
+//! A participant that did not follow the decision: the transaction stays visible until an operator has
+//! settled it by hand.
 
 use prometheus::core::Collector as _;
 
