@@ -114,11 +114,13 @@ pub(super) fn own_deregister(
     }
     let pause = state.operator_pause(name).cloned();
     let breaker = state.operator_breaker(name).cloned();
-    let settings = state.services.get(name).and_then(|service| service.owners.as_ref()?.set_by_others());
+    let service = services::find(state, name)?;
+    let settings = service.owners.as_ref().and_then(|owned| owned.set_by_others());
     let reply = services::deregister(state, name, force)?;
     update(state, name, |decisions| {
         decisions.pause = pause;
         decisions.breaker = breaker;
+        decisions.label = service.label.clone().filter(|_| settings.is_some());
         decisions.settings = settings.map(Arc::new);
     });
     Ok(reply)
@@ -187,6 +189,7 @@ pub(super) fn reapply(state: &mut State, service: &mut Service) {
         service.paused = true;
         service.pause = decisions.pause;
     }
+    service.label = service.label.take().or(decisions.label);
     if let Some(record) = decisions.breaker {
         state.breakers.insert(service.name.clone(), record);
     }
@@ -194,6 +197,7 @@ pub(super) fn reapply(state: &mut State, service: &mut Service) {
         decisions.pause = None;
         decisions.breaker = None;
         decisions.settings = None;
+        decisions.label = None;
     });
 }
 

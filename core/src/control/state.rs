@@ -134,6 +134,9 @@ pub struct OperatorDecisions {
     /// [`Formats::V0_6`] on.
     #[serde(default)]
     pub settings: Option<Arc<OwnedSettings>>,
+    /// The service's label, kept with those settings, so that their manifest can still prune it.
+    #[serde(default)]
+    pub label: Option<Arc<str>>,
 }
 
 impl State {

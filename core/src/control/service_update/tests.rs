@@ -131,7 +131,8 @@ fn a_rate_of_zero_lifts_the_rate_of_another_owner() {
 fn the_settings_of_others_return_with_a_service_that_removed_itself() {
     let mut machine = upgraded();
     accept(&mut machine, replace(Worker, json!({"tags": ["blue"]})));
-    accept(&mut machine, replace(Manifest, json!({"retry": {"max_retries": 3}})));
+    let manifest = replace(Manifest, json!({"retry": {"max_retries": 3}}));
+    accept(&mut machine, ServiceUpdate { label: Some("shop".into()), ..manifest });
     let name = accept(&mut machine, set(json!({"delivery": {"max_concurrency": 2}}))).name.clone();
 
     apply_checked(&mut machine, Command::OwnDeregister { service: name, force: false, revision: None });
@@ -139,6 +140,7 @@ fn the_settings_of_others_return_with_a_service_that_removed_itself() {
 
     let back = accept(&mut machine, with_address(update(Worker, SettingsChange::Keep)));
     assert_eq!((back.delivery.max_concurrency, back.retry.max_retries), (2, Some(3)));
+    assert_eq!(back.label.as_deref(), Some("shop"));
     assert!(back.tags.is_empty());
 }
 

@@ -251,4 +251,6 @@ pub(super) struct KeptSettingsV1 {
     pub(super) service: String,
     #[prost(message, required, tag = "2")]
     pub(super) settings: OwnedSettingsV1,
+    #[prost(string, optional, tag = "3")]
+    pub(super) label: Option<String>,
 }

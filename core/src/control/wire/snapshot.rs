@@ -101,6 +101,7 @@ impl DecisionsV1 {
             breaker: self.breaker.map(|record| Arc::new(record.into())),
             // They follow in a part of their own.
             settings: None,
+            label: None,
         };
         (self.service, decisions)
     }
@@ -250,7 +251,8 @@ pub(in crate::control) fn encode_snapshot(
         let body = DecisionsV1::new(service, decisions);
         Envelope::required(KIND_SNAPSHOT_DECISIONS, 1, &body).write(nil, &mut out);
         if let Some(settings) = decisions.settings.as_deref() {
-            let body = KeptSettingsV1 { service: service.to_string(), settings: settings.into() };
+            let label = decisions.label.as_deref().map(str::to_owned);
+            let body = KeptSettingsV1 { service: service.to_string(), settings: settings.into(), label };
             tagged::envelope(KIND_SNAPSHOT_KEPT_SETTINGS, 1, &body).write(nil, &mut out);
         }
     }
@@ -455,9 +457,10 @@ fn decode_part(machine: &mut Machine, envelope: &Envelope) -> Result<(), CodecEr
             state.decisions.insert(service, decisions);
         }
         (KIND_SNAPSHOT_KEPT_SETTINGS, 1) => {
-            let KeptSettingsV1 { service, settings } = tagged::decode(&envelope.body)?;
+            let KeptSettingsV1 { service, settings, label } = tagged::decode(&envelope.body)?;
             let decisions = state.decisions.entry(tagged::parse(service)?).or_default();
             decisions.settings = Some(Arc::new(settings.try_into()?));
+            decisions.label = label.map(Into::into);
         }
         (KIND_SNAPSHOT_REPLICA_HASH, 1) => *replica_hash = Some(decode_body(&envelope.body)?),
         (KIND_SNAPSHOT_REQUESTS, 1) => {
