@@ -170,7 +170,13 @@ fn name_other_owner(mut error: FieldError, owned: &OwnedSettings, author: Settin
         "/instances" => {
             setting == Setting::Mode && owned.applied().delivery.mode == Some(enums::DeliveryMode::Pull)
         }
-        pointer => setting.pointer().starts_with(pointer),
+        // A rule about two fields is reported at one, and names the other.
+        pointer => {
+            let names = |(section, field)| {
+                pointer.starts_with(&format!("/{section}/")) && error.detail.contains(field)
+            };
+            setting.pointer().starts_with(pointer) || setting.name().split_once('.').is_some_and(names)
+        }
     };
 
     if let Some((setting, owner)) =

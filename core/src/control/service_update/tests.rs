@@ -223,6 +223,15 @@ fn a_value_that_contradicts_another_owners_is_refused_with_that_owner() {
 }
 
 #[test]
+fn a_refusal_at_the_authors_own_field_names_the_owner_of_the_field_that_it_contradicts() {
+    let mut machine = upgraded();
+    accept(&mut machine, replace(Worker, json!({"retry": {"base_ms": 5_000}})));
+
+    let refusal = refuse(&mut machine, set(json!({"retry": {"cap_ms": 200}})));
+    assert!(refusal.ends_with("(a registration has set `retry.base_ms`)"), "{refusal}");
+}
+
+#[test]
 fn an_invalid_value_is_refused_even_if_it_is_overridden() {
     let mut machine = upgraded();
     accept(&mut machine, replace(Manifest, json!({"delivery": {"path": "/in"}})));
