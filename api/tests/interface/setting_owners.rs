@@ -148,6 +148,58 @@ async fn a_service_cannot_undo_an_operators_setting() {
 }
 
 #[tokio::test]
+async fn a_service_cannot_replace_the_manifest_of_its_operators() {
+    let harness = with_stock(json!({})).await;
+    register_with(&harness, "manifest=true", json!({"name": "stock", "retry": {"max_retries": 3}})).await;
+
+    let own = token("stock", &[Scope::ServicesRegister]);
+    let call = Call::post(&format!("{REGISTER}?manifest=true")).token(&own);
+    let registered =
+        harness.call(call.json(&json!({"name": "stock", "tags": ["blue"]}))).await.expect(200).json();
+    assert_eq!(
+        registered["service"]["owners"],
+        json!({"retry.max_retries": "manifest", "tags": "registration"})
+    );
+}
+
+#[tokio::test]
+async fn a_patch_is_warned_of_what_it_does_besides_or_instead_of_what_it_says() {
+    for (body, words) in [
+        (
+            json!({"retry": {"max_retries": null}}),
+            "`retry.max_retries` stays, because a registration has set it",
+        ),
+        (json!({"delivery": {"headers": {"x-debug": "1"}}}), "all of `delivery.headers`"),
+        (json!({"delivery": {"mode": "pull"}}), "has removed the service's instances"),
+        (json!({"breaker": {"failure_threshold": 2}}), "`breakers config`"),
+    ] {
+        let settings = json!({"url": "http://a.test", "retry": {"max_retries": 1}, "delivery": {"headers": {"x-key": "k"}}});
+        let harness = with_stock(settings).await;
+        if body.get("breaker").is_some() {
+            let call = Call::put("/api/v1/circuit-breakers/stock/config").admin();
+            harness.call(call.json(&json!({"failure_threshold": 9}))).await.expect(200);
+        }
+
+        let warnings = patch(&harness, body).await.expect(200).json()["warnings"].clone();
+        assert_eq!(warnings.as_array().map(Vec::len), Some(1), "{warnings}");
+        assert!(warnings[0].as_str().unwrap().contains(words), "{warnings}");
+    }
+}
+
+#[tokio::test]
+async fn a_service_is_warned_that_its_next_registration_resets_its_own_patch() {
+    let harness = with_stock(json!({})).await;
+
+    let own = token("stock", &[Scope::ServicesRegister]);
+    let patched = harness
+        .call(Call::patch(STOCK).token(&own).json(&json!({"tags": ["blue"]})))
+        .await
+        .expect(200)
+        .json();
+    assert!(patched["warnings"].to_string().contains("the next registration"), "{patched}");
+}
+
+#[tokio::test]
 async fn a_manifest_without_settings_gives_up_those_that_it_had() {
     let harness = with_stock(json!({})).await;
     register_with(&harness, "manifest=true", json!({"name": "stock", "delivery": {"ordering": "strict"}}))

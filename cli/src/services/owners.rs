@@ -8,6 +8,7 @@ use hub_types::service_settings::{Setting, SettingsPatch};
 use message_hub_client::{Answer, Call};
 use serde_json::{Value, json};
 
+use super::register::note_warnings;
 use super::service_path;
 use crate::output::Column;
 use crate::{Failure, Output, completers, output};
@@ -38,10 +39,11 @@ impl Unset {
 
     /// Shows the values that apply now.
     pub(super) fn show(&self, output: Output, response: &Answer) -> Result<(), Failure> {
+        let registered = output::parse(&response.body)?;
+        note_warnings(&registered);
         if !output.is_table() {
             return output.raw(&response.body);
         }
-        let registered = output::parse(&response.body)?;
         print_settings(&registered["service"], self.settings.iter().map(|setting| setting.name()))
     }
 }

@@ -23,7 +23,7 @@ use super::input::{self, ReadRegistration};
 use super::resolve::{check_urls, resolve};
 use super::settings_input;
 use super::view::service_view;
-use super::warnings::warnings;
+use super::warnings::{patch_warnings, warnings};
 use crate::extract::{Params, read_body};
 use crate::hub::Hub;
 use crate::json;
@@ -53,7 +53,7 @@ const MAX_BODY: usize = 1 << 20;
         ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision, or at one of several; `*`: only if it exists."),
         ("If-None-Match" = Option<String>, Header, description = "`*`: only if it does not exist."),
         ("dry_run" = Option<bool>, Query, description = "Change nothing: the answer is 200 with the service as it would be."),
-        ("manifest" = Option<bool>, Query, description = "The settings are a manifest's: they override those of registrations, and replace those of the last manifest."),
+        ("manifest" = Option<bool>, Query, description = "With the scope `cluster:admin`, the settings are a manifest's: they override those of registrations, and replace those of the last manifest."),
         ("merge" = Option<bool>, Query, description = "Change only the named settings, and reset those that are `null`."),
         IdempotencyKeyHeader,
     ),
@@ -76,10 +76,13 @@ pub(super) async fn register(
 ) -> Result<Response, Problem> {
     change.caller.require_any(&[Scope::ServicesRegister, Scope::ClusterAdmin])?;
     let is_dry_run = params.flag("dry_run");
-    let owner = if params.flag("manifest") { SettingOwner::Manifest } else { SettingOwner::Registration };
+    let is_manifest = params.flag("manifest");
     let is_merge = params.flag("merge");
     params.finish()?;
 
+    // A service may apply a file for itself, but must not replace the manifest of its operators with it.
+    let is_operator = change.caller.0.has_scope(Scope::ClusterAdmin);
+    let owner = if is_manifest && is_operator { SettingOwner::Manifest } else { SettingOwner::Registration };
     let body = read_body(&hub, &change.headers, body, MAX_BODY, false).await?;
     let (ReadRegistration { update, is_short }, mut errors) =
         json::read_fields(&body.bytes, |reader| input::read(reader, owner, is_merge, generate_secret(&hub)))?;
@@ -167,7 +170,7 @@ pub(super) async fn patch(
     let is_operator = change.caller.0.has_scope(Scope::ClusterAdmin);
     let owner = if is_operator { SettingOwner::Operator } else { SettingOwner::Registration };
     let mut update = ServiceUpdate {
-        change: SettingsChange::Patch(patch),
+        change: SettingsChange::Patch(patch.clone()),
         must_exist: true,
         ..ServiceUpdate::new(name.clone(), owner, generate_secret(&hub))
     };
@@ -179,7 +182,8 @@ pub(super) async fn patch(
         if is_operator { change.audited(&hub, "service.patch", &name, work).await } else { work.await }?;
     let index = changed.index;
     let (service, ..) = changed.service()?;
-    let view = registered_view(&hub, &change, &hub.view.current(), &update, &service);
+    let mut view = registered_view(&hub, &change, &hub.view.current(), &update, &service);
+    view.warnings.extend(patch_warnings(&state, &service, owner, &patch));
     Ok(service_change_response(&hub, index, service.revision, view))
 }
 

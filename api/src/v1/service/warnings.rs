@@ -1,9 +1,10 @@
-//! The settings of a registration that are accepted, but cannot take effect.
+//! What a registration or a patch is accepted with, but does not do as its author may expect.
 
 use hub_core::concurrency::Shares;
-use hub_core::control::ServiceUpdate;
+use hub_core::control::{ServiceUpdate, State};
 use hub_core::registry::{DeliverySettings, Service};
-use hub_types::service_settings::Setting;
+use hub_types::enums::SettingOwner;
+use hub_types::service_settings::{Setting, SettingsPatch};
 
 use crate::hub::Hub;
 
@@ -17,6 +18,50 @@ pub(super) fn warnings(hub: &Hub, service: &Service, update: &ServiceUpdate) -> 
         owners.filter(|(_, owner)| *owner != update.owner).map(|(setting, _)| setting).collect();
     let own = ineffective(hub, service).into_iter().filter(|(setting, _)| !of_others.contains(setting));
     warnings.extend(own.map(|(setting, problem)| format!("`{setting}` {problem}")));
+    warnings
+}
+
+/// The further ones for a patch of `owner`, which has turned the service in the state `before` into
+/// `service`.
+pub(super) fn patch_warnings(
+    before: &State,
+    service: &Service,
+    owner: SettingOwner,
+    patch: &SettingsPatch,
+) -> Vec<String> {
+    let Some(old) = before.services.get(&service.name) else { return Vec::new() };
+    let mut warnings = Vec::new();
+
+    let owners = old.owners.iter().flat_map(|owned| owned.owners());
+    for (setting, other) in owners.filter(|(_, other)| *other != owner) {
+        let is_object = matches!(setting, Setting::Headers | Setting::CheckHeaders | Setting::Metadata);
+        if patch.unset.contains(&setting) {
+            warnings.push(format!("`{setting}` stays, because {} has set it", other.with_article()));
+        } else if is_object && other < owner && patch.set.has(setting) {
+            warnings.push(format!(
+                "you own all of `{setting}`: the changes of {} to it do not apply until you unset it",
+                other.with_article()
+            ));
+        }
+    }
+
+    let has_operator_config =
+        before.breakers.get(&service.name).is_some_and(|record| record.config.is_some());
+    let effects = [
+        (
+            owner == SettingOwner::Registration && patch.set.named().next().is_some(),
+            "without the scope cluster:admin, the change lasts only until the next registration with settings",
+        ),
+        (
+            !old.instances.is_empty() && !service.is_pushed(),
+            "the mode `pull` has removed the service's instances: with `push`, they must register again",
+        ),
+        (
+            has_operator_config && Setting::of_section("breaker").any(|setting| patch.set.has(setting)),
+            "`breaker` does not apply while the settings of `breakers config` override it",
+        ),
+    ];
+    warnings.extend(effects.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()));
     warnings
 }
 
