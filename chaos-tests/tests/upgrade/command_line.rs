@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Output;
 
 use anyhow::{Context, ensure};
 use hub_chaos_tests::cluster::{Cluster, RestEndpoint as _};
@@ -49,7 +50,11 @@ fn released_settings_survive_a_registration_once_they_are_set_again() -> anyhow:
         ensure!(finish(&cluster, 0).await? == 200, "the upgrade is not finished");
 
         let new = CommandLine::new(dir, program::message_hub()?)?;
-        for command in commands {
+        let preview = new.output(&cluster, "apply -f hub.yaml --dry-run").await?;
+        let warning = "resets settings that have no owner yet: delivery.max_concurrency.";
+        ensure!(String::from_utf8_lossy(&preview.stderr).contains(warning), "{preview:?}");
+
+        for command in commands.into_iter().rev() {
             new.run(&cluster, command).await?;
         }
         old.run(&cluster, "services register --file worker.json").await?;
@@ -102,6 +107,10 @@ impl CommandLine {
 
     /// Runs a command that must succeed, and returns what it printed.
     async fn run(&self, cluster: &Cluster, words: &str) -> anyhow::Result<Value> {
+        Ok(serde_json::from_slice(&self.output(cluster, words).await?.stdout)?)
+    }
+
+    async fn output(&self, cluster: &Cluster, words: &str) -> anyhow::Result<Output> {
         let output = Command::new(&self.program)
             .args(words.split(' '))
             .args(["--output", "json"])
@@ -114,7 +123,7 @@ impl CommandLine {
             .await?;
 
         ensure!(output.status.success(), "{words}: {output:?}");
-        Ok(serde_json::from_slice(&output.stdout)?)
+        Ok(output)
     }
 
     async fn expect(&self, cluster: &Cluster, settings: &[(&str, Value)]) -> anyhow::Result<()> {

@@ -5,6 +5,8 @@ use std::path::Path;
 
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_devtools::pluralize;
+use hub_types::enums::SettingOwner;
+use hub_types::service_settings::Setting;
 use message_hub_client::{Call, Client, Error, push_query};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -140,6 +142,10 @@ async fn preview(
         output::note(&format!("warning: services.{name}: {warning}"));
     }
 
+    if let Some(old) = registry.services.get(name).filter(|_| registry.records_owners) {
+        warn_of_unowned_resets(old, &service);
+    }
+
     if let Some(ids) = entry.instance_ids() {
         service.instances.retain(|instance| ids.contains(&instance.id));
     } else if let Some(old) = registry.services.get(name).filter(|_| service.has("/delivery/mode", "push")) {
@@ -147,6 +153,27 @@ async fn preview(
         service.instances.clone_from(&old.instances);
     }
     Ok(DesiredService { registration, service })
+}
+
+/// A setting from before the upgrade to 0.6 may be a worker's or an operator's, and not one that was removed
+/// from the file.
+fn warn_of_unowned_resets(old: &RegisteredService, new: &RegisteredService) {
+    let is_reset = |name: &&str| {
+        let has_owner = old.owners.contains_key(*name) || new.owners.contains_key(*name);
+        !has_owner && old.value(name) != new.value(name)
+    };
+    let reset: Vec<_> = Setting::ALL.iter().map(|setting| setting.name()).filter(is_reset).collect();
+
+    // Once a registration or a manifest owns any, these are only defaults that follow from other changes.
+    let is_claimed = old.owners.values().any(|owner| owner != SettingOwner::Operator.as_str());
+    if !is_claimed && !reset.is_empty() {
+        output::note(&format!(
+            "warning: services.{}: the file resets settings that have no owner yet: {}. To keep one, add it to the \
+             file, set it with `services limit`, or let the service register again",
+            new.name,
+            reset.join(", ")
+        ));
+    }
 }
 
 /// Makes a plain registration reset all that was removed from the file.
