@@ -1,10 +1,12 @@
 //! Tests of a group with one node.
 
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hub_core::id::RequestId;
 use hub_core::port::{ProposeError, Replicator, Submitted};
+use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::support::{Node, NodeConfig, TEST_TIMEOUT, deadline_in, set, spawn, wait_until};
@@ -26,6 +28,22 @@ async fn keeps_what_it_answered_over_a_restart() {
     let node = Node::reopen(plan).await;
     assert_eq!(node.count("key 7").await, 2);
     assert_eq!(node.toy.view().keys.len(), 50);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_refuses_proposals_until_it_may_write() {
+    static MAY_WRITE: LazyLock<watch::Sender<bool>> = LazyLock::new(|| watch::Sender::new(false));
+    let dir = tempfile::tempdir().unwrap();
+    let mut plan = NodeConfig::new(dir.path().join("a"));
+    plan.toys = |options| options.may_write = MAY_WRITE.subscribe();
+    let node = Node::bootstrap(plan).await;
+    wait_until("it leads", || async { node.toys.leadership().ready.then_some(()) }).await;
+
+    assert_eq!(node.set("key", "early").await, Err(ProposeError::NoLeader));
+
+    MAY_WRITE.send_replace(true);
+    assert_eq!(node.set("key", "later").await.unwrap().reply, PreviousCount(0));
     node.stop().await;
 }
 
