@@ -28,11 +28,6 @@ const MESSAGES_PER_STEP: usize = 100;
 const SHARED_FORMATS: &str = "0.5.0";
 
 #[test]
-fn an_upgrade_goes_both_ways_and_loses_nothing() -> anyhow::Result<()> {
-    scenario::run_concurrently("upgrade", async |dir| upgrade(dir, Founder::LastRelease, &[]).await)
-}
-
-#[test]
 fn an_upgrade_goes_both_ways_on_postgres() -> anyhow::Result<()> {
     scenario::run_concurrently("upgrade-postgres", async |dir| {
         let servers = Backends::find(ServerSet::Postgres).await?;
@@ -47,6 +42,11 @@ fn an_upgrade_raises_the_formats_of_0_3_and_goes_both_ways() -> anyhow::Result<(
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn an_upgrade_goes_both_ways_and_loses_nothing() -> anyhow::Result<()> {
+        scenario::run_concurrently("upgrade", async |dir| upgrade(dir, Founder::LastRelease, &[]).await)
+    }
 
     #[test]
     fn an_upgrade_raises_the_formats_of_0_3_and_goes_both_ways_on_postgres() -> anyhow::Result<()> {
@@ -146,7 +146,14 @@ async fn use_released_features(cluster: &Cluster, node: usize, step: usize) -> a
         (Method::POST, "messages", Some(message("tenant", json!("acme")))),
         (Method::POST, "services/puller/receive", None),
     ] {
-        cluster.client.call(method, &api(cluster, node, path)?, None, body.as_ref()).await?.success()?;
+        // An election may follow a restart. Like a client, repeat the call then, but after no other refusal.
+        let url = api(cluster, node, path)?;
+        let answer = wait::until("the cluster has a leader", READY_TIMEOUT, async || {
+            let answer = cluster.client.call(method.clone(), &url, None, body.as_ref()).await?;
+            ensure!(answer.status != 503, "{answer:?}");
+            Ok(Some(answer))
+        });
+        answer.await?.success()?;
     }
     Ok(())
 }
