@@ -399,7 +399,7 @@ pub(super) fn complete(document: &mut OpenApi) -> Vec<String> {
 }
 
 pub(super) fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut Operation> {
-    [&mut item.get, &mut item.put, &mut item.post, &mut item.delete].into_iter().flatten()
+    [&mut item.get, &mut item.put, &mut item.post, &mut item.patch, &mut item.delete].into_iter().flatten()
 }
 
 fn apply_spec(operation: &mut Operation, spec: &OperationSpec) {

@@ -4482,10 +4482,7 @@ export interface components {
     };
     /** @description Which versions the nodes may run, and what remains of an upgrade. */
     UpgradeView: {
-      /**
-       * @description Present while a cluster that began with version 0.1 keeps all dead letters. Finishing the upgrade ends
-       *     that, even if the two versions are the same.
-       */
+      /** @description Present while a cluster that began with version 0.1 keeps all dead letters. Finishing the upgrade ends that, even if the two versions are the same. */
       keeps_dead_letters?: boolean;
       /**
        * @description The oldest version that a node may run once the upgrade is finished; the same if there is nothing to finish.
