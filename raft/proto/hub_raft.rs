@@ -117,7 +117,7 @@ pub struct VoteRequest {
     pub last_log_id: ::core::option::Option<LogId>,
     #[prost(bool, tag = "4")]
     pub leadership_transfer: bool,
-    /// With a transfer: the leader that hands over. Absent from version 0.3.
+    /// With a transfer: the leader that hands over.
     #[prost(message, optional, tag = "5")]
     pub transfer_from: ::core::option::Option<Vote>,
 }
@@ -585,13 +585,13 @@ pub struct StatusReply {
     /// What is wrong with the node; empty if all its checks succeed.
     #[prost(message, repeated, tag = "8")]
     pub troubles: ::prost::alloc::vec::Vec<Trouble>,
-    /// The generation of its cluster; 0 from version 0.2.
+    /// The generation of its cluster.
     #[prost(uint64, tag = "9")]
     pub generation: u64,
-    /// Absent before version 0.4, and if a database stores the messages.
+    /// Absent if a database stores the messages.
     #[prost(message, optional, tag = "10")]
     pub volume: ::core::option::Option<Volume>,
-    /// Its wall clock, in milliseconds since 1970. Absent before version 0.5.
+    /// Its wall clock, in milliseconds since 1970.
     #[prost(int64, optional, tag = "11")]
     pub wall_ms: ::core::option::Option<i64>,
 }
