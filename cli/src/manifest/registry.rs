@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use hub_core::access::AccessRule;
+use hub_core::breaker;
 use hub_core::canonical_json::canonical;
 use hub_core::error::code;
 use hub_core::id::{ScheduleName, ServiceName};
-use hub_core::registry::{Service, default_settings};
-use hub_types::enums::SettingOwner;
+use hub_core::registry::{HealthCheck, Service, default_settings};
+use hub_types::breaker::BreakerInput;
+use hub_types::enums::{HealthCheckKind, SettingOwner};
 use hub_types::service_settings::Setting;
 use hub_types::service_view::ServicePage;
 use message_hub_client::{Call, Client, Error};
@@ -185,13 +187,41 @@ impl RegisteredService {
         settings
     }
 
-    /// The same with the defaults that a manifest has named: without them, it would give those settings up.
+    /// The same as a manifest would name them, so that applying an export changes no owner of its own
+    /// settings.
     pub(super) fn exported_settings(&self, registry: &Registry) -> Fields {
         let mut settings = Value::from(self.settings(registry));
-        for (name, _) in self.owners.iter().filter(|(_, owner)| *owner == SettingOwner::Manifest.as_str()) {
-            *name.split('.').fold(&mut settings, |object, key| &mut object[key]) = self.value(name).clone();
+        for setting in Setting::ALL.iter().map(|setting| setting.name()) {
+            match (self.owners.get(setting), setting.split_once('.')) {
+                // Even a default: without it, the manifest would give the setting back.
+                (Some(owner), _) if owner == SettingOwner::Manifest.as_str() => {
+                    let place = setting.split('.').fold(&mut settings, |object, key| &mut object[key]);
+                    *place = self.value(setting).clone();
+                }
+                (None, Some((section, field))) if self.is_implied(section, field) => {
+                    if let Some(Value::Object(fields)) = settings.get_mut(section) {
+                        fields.remove(field);
+                    }
+                }
+                _ => {}
+            }
         }
         settings.as_object().cloned().unwrap_or_default()
+    }
+
+    /// Whether a field has the value that the hub fills in because somebody has set others of its section.
+    fn is_implied(&self, section: &str, field: &str) -> bool {
+        let implied = match (section, field) {
+            ("breaker", _) => json!(BreakerInput::from(breaker::Config::default()))[field].take(),
+            ("health_check", "kind") => json!(HealthCheckKind::Http),
+            ("health_check", "timeout_s") => {
+                let interval_s = self.value("health_check.interval_s").as_u64();
+                json!(interval_s.min(Some(HealthCheck::default().timeout_s.into())))
+            }
+            _ => return false,
+        };
+        let is_owned = Setting::of_section(section).any(|setting| self.owners.contains_key(setting.name()));
+        is_owned && self.fields[section][field] == implied
     }
 
     /// The value of a setting such as `retry.cap_ms`.

@@ -301,3 +301,24 @@ fn an_export_of_any_content_reads_back_without_a_warning() {
         assert_eq!((&parsed.value, parsed.warnings), (&manifest, Vec::new()));
     }
 }
+
+#[test]
+fn an_export_has_the_defaults_that_a_manifest_names_but_not_the_values_that_the_hub_fills_in() {
+    let mut stock = service("stock", None);
+    stock["delivery"] = json!({"timeout_ms": 10_000});
+    stock["health_check"] = json!({"kind": "http", "interval_s": 1, "timeout_s": 1});
+    stock["breaker"] = json!({"failure_threshold": 3, "window_s": 30});
+    let exported = |stock: &Value| {
+        let registry = Registry::new(vec![from_value(stock.clone()).unwrap()], Vec::new());
+        json!(to_manifest(&registry, None))["services"]["stock"].take()
+    };
+    assert_eq!(exported(&stock), json!({"health_check": stock["health_check"], "breaker": stock["breaker"]}));
+
+    stock["owners"] = json!({
+        "delivery.timeout_ms": "manifest", "health_check.interval_s": "manifest", "breaker.failure_threshold": "manifest",
+    });
+    let named = json!({
+        "delivery": {"timeout_ms": 10_000}, "health_check": {"interval_s": 1}, "breaker": {"failure_threshold": 3},
+    });
+    assert_eq!(exported(&stock), named);
+}
