@@ -154,6 +154,10 @@ async fn services(api: &Contract, url: &str, name: &str, receiver: &Receiver) ->
     for path in ["routes", "backlog"] {
         api.expect_status(200, get.clone(), url, &format!("/api/v1/services/{name}/{path}"), None).await?;
     }
+    for limit in [json!(2), Value::Null] {
+        let body = Some(json!({"delivery": {"max_concurrency": limit}}));
+        api.expect_status(200, Method::PATCH, url, &format!("/api/v1/services/{name}"), body).await?;
+    }
     for path in ["pause", "resume"] {
         api.expect_status(200, put.clone(), url, &format!("/api/v1/services/{name}/{path}"), None).await?;
     }

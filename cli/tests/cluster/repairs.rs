@@ -175,14 +175,19 @@ async fn the_correction_of_a_copy_keeps_its_topic() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_manifest_without_mode_and_ordering_resets_them() -> anyhow::Result<()> {
+async fn a_manifest_without_mode_and_ordering_gives_them_back_to_the_registration() -> anyhow::Result<()> {
     let mut ledger = StrictService::start().await?;
-    std::fs::write(ledger.folder.path().join("hub.yaml"), "services: {ledger: {}}")?;
 
-    ledger.run("apply -f DIR/hub.yaml").await?;
+    for (settings, mode, ordering) in [
+        ("{delivery: {mode: push, ordering: skip_dead_letters}}", "push", "skip_dead_letters"),
+        ("{}", "pull", "strict"),
+    ] {
+        std::fs::write(ledger.folder.path().join("hub.yaml"), format!("services: {{ledger: {settings}}}"))?;
+        ledger.run("apply -f DIR/hub.yaml").await?;
 
-    let delivery = &ledger.get("services/ledger").await?["delivery"];
-    assert!(delivery["mode"] == "push" && delivery["ordering"] != "strict", "{delivery}");
+        let delivery = &ledger.get("services/ledger").await?["delivery"];
+        assert!(delivery["mode"] == mode && delivery["ordering"] == ordering, "{delivery}");
+    }
     ledger.node.stop().await;
     Ok(())
 }
