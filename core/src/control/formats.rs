@@ -81,7 +81,7 @@ fn major_minor(version: &str) -> [Option<u32>; 2] {
 
 /// The step that takes a cluster to formats with which its nodes serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Raise {
+pub struct FormatsRaise {
     /// The formats that it leads to. Every member must be able to read them.
     pub to: Formats,
     /// The command to propose.
@@ -102,7 +102,7 @@ impl State {
 
     /// What the cluster has to do before its nodes serve; `None` if they do.
     #[must_use]
-    pub fn pending_raise(&self) -> Option<Raise> {
+    pub fn pending_raise(&self) -> Option<FormatsRaise> {
         if self.has_served_formats() {
             return None;
         }
@@ -110,9 +110,12 @@ impl State {
         // `FinishUpgrade` would start the deletion of dead letters, which is for an operator to decide. The
         // command that does not is unknown to version 0.5, so there is no way back to that.
         if self.formats == Formats::V0_1 {
-            return Some(Raise { to: Formats::V0_6, command: Command::RaiseFromV0_1 });
+            return Some(FormatsRaise { to: Formats::V0_6, command: Command::RaiseFromV0_1 });
         }
-        Some(Raise { to: Formats::OLDEST_SERVED, command: Command::FinishUpgrade(Formats::OLDEST_SERVED) })
+        Some(FormatsRaise {
+            to: Formats::OLDEST_SERVED,
+            command: Command::FinishUpgrade(Formats::OLDEST_SERVED),
+        })
     }
 
     /// Whether `FinishUpgrade` with the newest formats would change nothing.

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use hub_core::control::{Formats, Raise, State};
+use hub_core::control::{Formats, FormatsRaise, State};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock as _, Replicator as _, Submitted};
@@ -33,7 +33,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn start(context: &NodeContext, groups: &Groups, peers: &Peers, startup: &StartupServer) {
     if !groups.state.borrow().has_served_formats() {
         startup.report_waiting("waiting for the cluster to raise its formats");
-        let raiser = Raiser {
+        let raiser = FormatsRaiser {
             context: context.clone(),
             control: groups.control.clone(),
             state: groups.state.clone(),
@@ -49,7 +49,7 @@ pub(crate) async fn start(context: &NodeContext, groups: &Groups, peers: &Peers,
     }
 }
 
-struct Raiser {
+struct FormatsRaiser {
     context: NodeContext,
     control: ControlGroup,
     state: watch::Receiver<State>,
@@ -57,7 +57,7 @@ struct Raiser {
     me: NodeId,
 }
 
-impl Raiser {
+impl FormatsRaiser {
     /// Tries until the formats are raised, by this node or another.
     async fn run(self) -> Result<(), CodedError> {
         while !self.state.borrow().has_served_formats() {
@@ -75,7 +75,7 @@ impl Raiser {
             return Ok(());
         }
         let state = self.state.borrow().clone();
-        let Some(Raise { to, command }) = state.pending_raise() else { return Ok(()) };
+        let Some(FormatsRaise { to, command }) = state.pending_raise() else { return Ok(()) };
 
         if to > Formats::OLDEST_SERVED {
             self.refuse_beside_last_release(&state).await?;
