@@ -125,7 +125,10 @@ def test_a_handler_sees_its_saga_step_and_the_earlier_replies(hub, target):
         "phase": "action",
         "replies": {"echo": 7, "large": None},
     }
-    assert saga["steps"][2]["reply"]["saga"] == expected
+    seen = saga["steps"][2]["reply"]["saga"]
+    # The Go SDK has neither field.
+    assert (seen.pop("signals", {}), seen.pop("waits", False)) == ({}, False)
+    assert seen == expected
 
 
 def test_a_handler_sees_the_run_of_its_schedule(hub, target):

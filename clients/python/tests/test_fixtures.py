@@ -78,7 +78,10 @@ async def test_clients_from_the_import_use_the_hub_of_each_test(hub_server, topi
 
 def test_deliver_takes_a_saga_and_a_schedule_as_dicts():
     step = {"id": "order-7", "step": "pay"}
-    assert deliver(receiver, "context", None, saga=step) == step | {"phase": "action", "replies": {}}
+    defaults = {"phase": "action", "replies": {}, "signals": {}, "waits": False}
+    assert deliver(receiver, "context", None, saga=step) == step | defaults
+    signalled = step | {"signals": {"approve": "yes"}, "waits": True}
+    assert deliver(receiver, "context", None, saga=signalled) == defaults | signalled
 
     run = {"name": "daily", "scheduled_at": "2026-01-02T03:00:00Z"}
     assert deliver(receiver, "context", None, schedule=run) == 2026

@@ -13,17 +13,19 @@ from ._errors import (
     ReplyError,
     ReplyTimeoutError,
     RolledBackError,
+    SagaStepCompensated,
     UnknownOutcomeError,
 )
 from ._inbox import Inbox, MemoryInbox
 from ._message import Message, Reject, Retry, SagaContext, ScheduleRun
-from ._outgoing import Outgoing, outgoing
+from ._outgoing import AsyncOutgoing, Outgoing, outgoing
 from ._participant import Branch, Participant
 from ._receiver import Receiver
 
 __all__ = [
     "AsyncHub",
     "AsyncOutbox",
+    "AsyncOutgoing",
     "Branch",
     "Database",
     "DatabaseAdapter",
@@ -46,6 +48,7 @@ __all__ = [
     "RolledBackError",
     "SQLiteDatabase",
     "SagaContext",
+    "SagaStepCompensated",
     "ScheduleRun",
     "ServiceSettings",
     "Transaction",

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from datetime import datetime
 from typing import Any, TypeVar, overload
+from uuid import UUID
 
 from typing_extensions import Self, Unpack
 
@@ -22,6 +23,7 @@ from .types import (
     MessageInput,
     RegisteredView,
     SagaEndInput,
+    SagaItem,
     SagaStepInput,
     SagaView,
     ScheduleInput,
@@ -194,6 +196,7 @@ class AsyncHub:
         self,
         steps: Sequence[SagaStepInput],
         *,
+        key: str | None = None,
         timeout_seconds: int | None = None,
         idempotency_key: str | None = None,
         on_end: SagaEndInput | None = None,
@@ -202,10 +205,50 @@ class AsyncHub:
         """Starts a saga. Returns its id once it is durable; the hub runs it from there.
 
         With `on_end`, this service gets a message of that type when the saga is completed or compensated.
+        `key` names the saga among those of this service, and is free again only once it is compensated.
         """
-        call = _calls.start_saga(self.service, steps, timeout_seconds, on_end, tenant, idempotency_key)
+        call = _calls.start_saga(self.service, steps, timeout_seconds, on_end, tenant, key, idempotency_key)
         saga = await self._transport.run(call)
         return str(saga["id"])
+
+    async def signal_saga(
+        self,
+        step: str,
+        *,
+        key: str | None = None,
+        id: str | UUID | None = None,
+        value: object = None,
+        reject: str | None = None,
+        sender: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> SagaView:
+        """Ends the wait of a step with `value`, or makes its saga compensate for the reason `reject`.
+
+        Without `id`, it goes to the newest saga that `sender`, by default this service, started with `key`.
+        Raises `NotAcceptedError` with the code HUB-1705 if it is late, and HUB-1706 if another came first.
+        """
+        signal = _calls.signal(step, value, reject)
+        call = _calls.signal_saga(sender or self.service, key, id, signal, idempotency_key)
+        saga: SagaView = await self._transport.run(call)
+        return saga
+
+    async def abort_saga(
+        self, *, key: str | None = None, id: str | UUID | None = None, idempotency_key: str | None = None
+    ) -> SagaView:
+        """Makes a saga compensate. Raises `NotAcceptedError` with the code HUB-1702 if that is too late."""
+        saga: SagaView = await self._transport.run(_calls.abort_saga(self.service, key, id, idempotency_key))
+        return saga
+
+    async def find_sagas(self, key: str, *, sender: str | None = None) -> list[SagaItem]:
+        """The sagas that `sender`, by default this service, has started with `key`, newest first."""
+        filters = {"key": key, "sender_service": sender or self.service}
+        sagas: list[SagaItem] = []
+        cursor = None
+        while True:
+            page = await self._transport.run(_calls.saga_page(filters, cursor))
+            sagas += page["items"]
+            if not (cursor := page.get("next_cursor")):
+                return sagas
 
     async def wait_for_saga(self, saga_id: str, *, timeout: float = 30) -> SagaView:
         """Returns a saga once it has ended or is stuck, or else after `timeout` seconds. Check its status."""

@@ -1,4 +1,4 @@
-"""One run of a handler, and what can end it early: its timeout, a shutdown, or a lost lease."""
+"""One run of a handler, and what can end it early: its timeout, a shutdown, a lost lease, or its saga."""
 
 import asyncio
 import time
@@ -42,6 +42,9 @@ class Attempt:
         self.is_async = False
         # This alone aborts nothing, because a late ack still counts.
         self.is_lease_lost = False
+        # Why the message's saga waits to compensate. This alone aborts nothing either.
+        self.saga_cause: str | None = None
+        self._interrupted: AbortedError | None = None
         # What the handler was stopped with. If it returns anyway, it may have skipped its work.
         self.interruption: AbortedError | None = None
         attempts[message_id, number] = self
@@ -63,6 +66,10 @@ class Attempt:
         with suppress(InvalidStateError):
             self._aborted.set_result(reason)
 
+    def interrupt(self, reason: AbortedError) -> None:
+        """Fails the attempt, but only once its handler has ended. Until then, the lease is extended."""
+        self._interrupted = self._interrupted or reason
+
     def cut_off(self) -> None:
         self.abort(CutOffError("the handler was cut off by a shutdown"))
 
@@ -71,7 +78,7 @@ class Attempt:
         self._has_ended = True
 
     def raise_if_aborted(self) -> None:
-        self.interruption = self._reason()
+        self.interruption = self._reason() or self._interrupted
         if self.interruption:
             raise self.interruption
 

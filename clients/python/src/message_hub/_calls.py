@@ -8,7 +8,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, TypedDict
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, urlencode, urlsplit
+from uuid import UUID
 
 from ._direct_writes import warn_in_transaction
 from ._errors import ReplyError, ReplyTimeoutError
@@ -209,10 +210,48 @@ def start_saga(
     timeout_seconds: int | None,
     on_end: SagaEndInput | None,
     tenant: str | None,
+    saga_key: str | None,
     key: str | None,
 ) -> Call:
     body = {"sender_service": sender, **saga(steps, timeout_seconds, on_end, tenant)}
+    # A hub before 0.6 refuses the field, even as null.
+    if saga_key is not None:
+        body["key"] = saga_key
     return _write("/sagas", body, key)
+
+
+def signal(step: str, value: object, reject: str | None) -> dict[str, object]:
+    if reject is None:
+        return {"step": step, "value": value}
+    if value is not None:
+        raise ValueError("value cannot be combined with reject")
+    return {"step": step, "reject": reject}
+
+
+def require_saga(saga_key: str | None, saga_id: str | UUID | None) -> None:
+    if saga_key is None and saga_id is None:
+        raise TypeError("name the saga: pass `key` or `id`")
+
+
+def signal_saga(
+    sender: str, saga_key: str | None, saga_id: str | UUID | None, body: Mapping[str, object], key: str | None
+) -> Call:
+    require_saga(saga_key, saga_id)
+    if saga_id is not None:
+        return _write(path("sagas", str(saga_id), "signal"), body, key)
+    return _write("/sagas/signal", {"sender_service": sender, "key": saga_key, **body}, key)
+
+
+def abort_saga(sender: str, saga_key: str | None, saga_id: str | UUID | None, key: str | None) -> Call:
+    require_saga(saga_key, saga_id)
+    if saga_id is not None:
+        return _write(path("sagas", str(saga_id), "abort"), None, key)
+    return _write("/sagas/abort", {"sender_service": sender, "key": saga_key}, key)
+
+
+def saga_page(filters: Mapping[str, str | None], cursor: str | None) -> Call:
+    query = {name: value for name, value in {**filters, "cursor": cursor}.items() if value is not None}
+    return Call("GET", f"/sagas?{urlencode(query)}")
 
 
 def saga_polls(saga_id: str, timeout: float) -> Iterator[Call]:

@@ -16,7 +16,7 @@ from ._exits import ForkBoundary
 from ._json import loads
 from ._message import ContentT, Message, Reject
 from ._outcome import encode_reply, require_done
-from ._pruning import RETENTION, Pruner, timestamp_before
+from ._pruning import RETENTION, Pruner, age_condition
 from ._runtime import submit
 from ._saga_steps import run_step
 from ._scope import Scope, enclosing_scope, run_for_message
@@ -121,15 +121,15 @@ class Database(ABC, Generic[ConnectionT]):
         """Deletes old records, except prepared branches. The default outlasts the hub's dead letters.
 
         A saga can be stuck for longer, so its steps are deleted only if `hub` says that it has ended.
+        Compensated and refused steps stay 90 days longer, to refuse late signals.
         """
         self._prune(older_than, Pruner(hub.service, partial(hub.call, "GET"), self._execute) if hub else None)
 
     def _prune(self, older_than: timedelta, pruner: Pruner | None) -> None:
-        is_old = f"updated_at < {timestamp_before(older_than)}"
         with self.transaction() as connection:
-            for table in ("hub_inbox", "hub_outbox"):
-                self._query(connection, f"DELETE FROM {table} WHERE {is_old}")
-            self._query(connection, f"DELETE FROM hub_branch WHERE {is_old} AND state <> 'prepared'")
+            for table in ("hub_inbox", "hub_outbox", "hub_branch"):
+                self._query(connection, f"DELETE FROM {table} WHERE {age_condition(table, older_than)}")
+            is_old = age_condition("hub_saga_step", older_than)
             old_steps = self._query(connection, f"SELECT 1 FROM hub_saga_step WHERE {is_old} LIMIT 1")
 
         if pruner:

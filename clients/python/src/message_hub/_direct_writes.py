@@ -13,6 +13,14 @@ _WRITES = {
     "/messages": _SEND,
     "/messages/batch": _SEND,
     "/sagas": ("a saga is started", "use `outgoing(transaction).start_saga`, or pass an `idempotency_key`"),
+    "/sagas/signal": (
+        "a saga is signalled",
+        "use `outgoing(transaction).signal_saga`, or pass an `idempotency_key`",
+    ),
+    "/sagas/abort": (
+        "a saga is aborted",
+        "use `outgoing(transaction).abort_saga`, or pass an `idempotency_key`",
+    ),
     "/transactions": ("a distributed transaction is started", "pass an `idempotency_key`"),
 }
 

@@ -69,6 +69,21 @@ class ReplyTimeoutError(ReplyError):
     """The reply did not arrive in time. The hub keeps trying to deliver the request."""
 
 
+class SagaStepCompensated(Exception):
+    """This service has compensated or refused the step, so undo what the signal was to confirm.
+
+    No signal is sent, and the transaction can go on.
+    """
+
+    def __init__(self, saga_id: str, step: str) -> None:
+        super().__init__(saga_id, step)
+        self.saga_id = saga_id
+        self.step = step
+
+    def __str__(self) -> str:
+        return f"the step {self.step} of the saga {self.saga_id} is compensated or refused already"
+
+
 def describe(problem: Mapping[str, Any]) -> str:
     """A problem as the text of an error."""
     detail = problem["detail"]

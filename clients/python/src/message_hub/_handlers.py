@@ -8,19 +8,23 @@ import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple
 
 from ._attempt import Attempt, current_attempt
+from ._database import DATABASE_ATTRIBUTE, Database
 from ._django_connections import close_broken_async_connections
 from ._exits import ForkBoundary
 from ._inbox import Inbox
 from ._message import Message, Retry
-from ._outcome import encode_reply
+from ._outcome import encode_reply, warn_of_long_saga_reply
 from ._runtime import PerProcess, background_loop, in_thread, run_in_loop, submit
+from ._saga_steps import record_compensation
 from ._signatures import check_handler
 from ._tracing import consumer_span
 from ._unreadable import report_unreadable
 from ._validation import validating
+from ._warnings import warn_once
 
 logger = logging.getLogger("message_hub")
 
@@ -32,14 +36,24 @@ Result = str | BaseException
 _TEST_TYPE = "hub.test"
 
 
+class _Route(NamedTuple):
+    handler: Handler
+    # Whether it is the application's own, without `once`.
+    is_plain: bool = False
+
+
 class Handlers:
-    def __init__(self, inbox: Inbox, timeout: float | None, reject_unreadable: bool) -> None:
+    def __init__(
+        self, inbox: Inbox, timeout: float | None, reject_unreadable: bool, database: Database[Any] | None
+    ) -> None:
         if timeout is not None and not timeout > 0:
             raise ValueError("handler_timeout must be more than 0 seconds")
         self._timeout = timeout
         self._reject_unreadable = reject_unreadable
         self._inbox = inbox
-        self._by_pattern: dict[str, Handler] = {}
+        self._by_pattern: dict[str, _Route] = {}
+        # The receiver's own, and those of `once`.
+        self._databases = [] if database is None else [database]
         self._running: PerProcess[dict[str, Attempt]] = PerProcess(dict)
         self._lock = PerProcess(threading.Lock)
         # The test helpers watch the results.
@@ -52,7 +66,10 @@ class Handlers:
         if pattern in self._by_pattern:
             raise ValueError(f"{pattern!r} has a handler already")
         check_handler(handler)
-        self._by_pattern[pattern] = validating(handler)
+        database = getattr(handler, DATABASE_ATTRIBUTE, None)
+        self._by_pattern[pattern] = _Route(validating(handler), is_plain=database is None)
+        if database is not None and database not in self._databases:
+            self._databases.append(database)
 
     def run(self, message: Message) -> Result:
         """Runs the handler in this thread, or an async one in the background loop."""
@@ -63,17 +80,17 @@ class Handlers:
     def start(self, message: Message, loop: asyncio.AbstractEventLoop) -> tuple[Attempt, Future[Result]]:
         """Starts an async handler in `loop`, and any other in a thread. It can outlast its attempt."""
         attempt = Attempt(message.id, message.attempt, self._timeout, self._reject_unreadable)
-        handler = self._find(message.type)
+        route = self._find(message.type)
 
         def run() -> Result:
             with consumer_span(message) as record:
-                return self._observe(record(self._run(handler, message, attempt, loop)))
+                return self._observe(record(self._run(route, message, attempt, loop)))
 
         async def run_async() -> Result:
             with consumer_span(message) as record:
-                return self._observe(record(await self._run_async(handler, message, attempt)))
+                return self._observe(record(await self._run_async(route, message, attempt)))
 
-        if inspect.iscoroutinefunction(handler):
+        if inspect.iscoroutinefunction(route.handler):
             return attempt, asyncio.run_coroutine_threadsafe(run_async(), loop)
         return attempt, submit(run)
 
@@ -83,50 +100,79 @@ class Handlers:
         return result
 
     def _run(
-        self, handler: Handler, message: Message, attempt: Attempt, loop: asyncio.AbstractEventLoop | None
+        self, route: _Route, message: Message, attempt: Attempt, loop: asyncio.AbstractEventLoop | None
     ) -> Result:
         try:
             with self._exclusive(message, attempt):
                 if (reply := self._recall(message)) is not None:
                     return reply
 
+                for database, record in self._records_before(route, message):
+                    if database._is_async:
+                        database._submit(record, loop).result()
+                    else:
+                        record()
+
                 with ForkBoundary():
-                    result = handler(message)
+                    result = route.handler(message)
                 if inspect.iscoroutine(result):
                     result = run_in_loop(_supervise(result, attempt), loop or background_loop.get())
 
                 reply = encode_reply(message, attempt.interruption or result)
+                warn_of_long_saga_reply(message, reply)
                 self._record(message, reply)
                 return reply
         except BaseException as error:
             return error
 
-    async def _run_async(self, handler: Handler, message: Message, attempt: Attempt) -> Result:
+    async def _run_async(self, route: _Route, message: Message, attempt: Attempt) -> Result:
         try:
             with self._exclusive(message, attempt):
                 if (recalled := await in_thread(lambda: self._recall(message))) is not None:
                     return recalled
 
+                for database, record in self._records_before(route, message):
+                    await asyncio.wrap_future(database._submit(record, asyncio.get_running_loop()))
+
                 attempt.raise_if_aborted()
-                result = await _supervise(handler(message), attempt)
+                result = await _supervise(route.handler(message), attempt)
                 if isinstance(result, BaseException):
                     return result
 
                 reply = encode_reply(message, attempt.interruption or result)
+                warn_of_long_saga_reply(message, reply)
                 await in_thread(lambda: self._record(message, reply))
                 return reply
         except Exception as error:
             return error
 
-    def _find(self, message_type: str) -> Handler:
+    def _records_before(
+        self, route: _Route, message: Message
+    ) -> list[tuple[Database[Any], Callable[[], None]]]:
+        """What each database must commit before the handler runs. `once` does it in its own transaction."""
+        saga = message.saga
+        if not (route.is_plain and saga and saga.waits and saga.phase == "compensation"):
+            return []
+
+        if not self._databases:
+            warn_once(
+                "this receiver compensates a step that waits, but has no database to record that in. So"
+                " `outgoing(...).signal_saga` cannot tell that a signal is too late: pass"
+                " Receiver(database=...)"
+            )
+        return [(database, partial(record_compensation, database, saga)) for database in self._databases]
+
+    def _find(self, message_type: str) -> _Route:
         if message_type in self._by_pattern:
             return self._by_pattern[message_type]
         if message_type == _TEST_TYPE:
-            return lambda _: None
-        for pattern, handler in self._by_pattern.items():
+            return _Route(lambda _: None)
+        for pattern, route in self._by_pattern.items():
             if re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), message_type):
-                return handler
-        return lambda message: report_unreadable(message, "type", f"no handler for the type {message_type}")
+                return route
+        return _Route(
+            lambda message: report_unreadable(message, "type", f"no handler for the type {message_type}")
+        )
 
     @contextmanager
     def _exclusive(self, message: Message, attempt: Attempt) -> Iterator[None]:

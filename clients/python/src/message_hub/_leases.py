@@ -51,7 +51,8 @@ class Leases:
 
             body = {"attempt": lease.attempt, "seconds": self._seconds}
             try:
-                await self._post(lease, "extend", body, timeout=2 * interval)
+                extended = await self._post(lease, "extend", body, timeout=2 * interval)
+                _note_saga_cause(attempt, extended.get("saga_cause"))
                 delay = interval
             except Exception as error:
                 logger.warning(
@@ -94,8 +95,8 @@ class Leases:
                 raise
             await self.nack(lease, Failure("retry", "the consumer is shutting down", 0))
 
-    async def _post(self, lease: Lease, action: str, body: object, timeout: float | None = None) -> None:
-        await self._transport.run(
+    async def _post(self, lease: Lease, action: str, body: object, timeout: float | None = None) -> Any:
+        return await self._transport.run(
             Call("POST", path("messages", lease.message_id, action), body, timeout=timeout)
         )
 
@@ -141,6 +142,16 @@ def is_refusal(error: Exception) -> bool:
     if not isinstance(error, HubError) or error.code is None or error.status is None:
         return False
     return error.status < 500 and error.status not in (408, 429)
+
+
+def _note_saga_cause(attempt: Attempt, cause: str | None) -> None:
+    if cause and not attempt.saga_cause:
+        attempt.saga_cause = cause
+        logger.warning(
+            "the saga of %s is to compensate, with the cause %s, and waits for the handler to end",
+            attempt.message_id,
+            cause,
+        )
 
 
 def _is_taken_or_ended(error: Exception) -> bool:

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Generic, Literal
 
@@ -15,12 +15,18 @@ ContentT = TypeVar("ContentT", default=Any)
 
 @dataclass(frozen=True)
 class SagaContext:
-    """The step of a saga that a message does or undoes. `replies` has those of the actions, by step."""
+    """The step of a saga that a message does or undoes.
+
+    `replies` has those of the actions, and `signals` the values of the signals, both by step. `waits` says
+    whether this step waits for a signal.
+    """
 
     id: str
     step: str
     phase: Literal["action", "compensation"]
     replies: dict[str, Any]
+    signals: dict[str, Any] = field(default_factory=dict)
+    waits: bool = False
 
 
 @dataclass(frozen=True)
@@ -56,10 +62,17 @@ class Message(Generic[ContentT]):
     tenant: str | None = None
 
     def raise_if_aborted(self) -> None:
-        """Stops a long handler that has timed out, was cut off by a shutdown, or has lost its lease."""
+        """Stops a long handler that has timed out, was cut off by a shutdown, or has lost its lease.
+
+        It also stops the action of a saga that only waits for this attempt so that it can compensate.
+        """
         if attempt := attempts.get((self.id, self.attempt)):
             if attempt.is_lease_lost:
                 attempt.abort(AbortedError("the lease is lost"))
+            if attempt.saga_cause:
+                attempt.interrupt(
+                    AbortedError(f"its saga is to compensate, with the cause {attempt.saga_cause}")
+                )
             attempt.raise_if_aborted()
 
 
@@ -115,8 +128,19 @@ def from_envelope(envelope: Mapping[str, Any]) -> Message:
         tracestate=envelope.get("tracestate"),
         target=envelope.get("target_service"),
         tenant=envelope.get("tenant"),
-        saga=SagaContext(saga["id"], saga["step"], saga["phase"], saga["replies"]) if saga else None,
+        saga=_saga_context(saga) if saga else None,
         schedule=ScheduleRun(schedule["name"], parse_time(schedule["scheduled_at"])) if schedule else None,
+    )
+
+
+def _saga_context(saga: Mapping[str, Any]) -> SagaContext:
+    return SagaContext(
+        id=saga["id"],
+        step=saga["step"],
+        phase=saga["phase"],
+        replies=saga["replies"],
+        signals=saga.get("signals", {}),
+        waits=saga.get("waits", False),
     )
 
 

@@ -9,10 +9,18 @@ from typing import Any
 
 from ._calls import MessageOptions
 from ._json import dumps
+from ._pruning import MAX_WAIT
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,99}")
 _CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f]")
-_MAX_CHARS = {"message_type": 100, "idempotency_key": 255, "ordering_key": 128, "tenant": 128}
+_MAX_CHARS = {
+    "message_type": 100,
+    "idempotency_key": 255,
+    "ordering_key": 128,
+    "tenant": 128,
+    "key": 128,
+    "reject": 1024,
+}
 _RANGES = {
     "priority": (0, 9),
     "max_retries": (0, 100),
@@ -28,6 +36,8 @@ _EXCLUSIVE = [
 ]
 _MAX_STEPS = 20
 _MAX_SAGA_BYTES = 64 << 10
+_MAX_SIGNAL_BYTES = 4096
+_MAX_DEPTH = 128
 
 
 def check_message(row: dict[str, Any]) -> None:
@@ -40,15 +50,39 @@ def check_message(row: dict[str, Any]) -> None:
 
 
 def check_saga(row: dict[str, Any]) -> None:
-    _check_fields(row, "", ["saga"], ["idempotency_key"])
+    _check_fields(row, "", ["saga"], ["key", "idempotency_key"])
     saga = row["saga"]
     _check_fields(saga, "", ["steps"], ["timeout_seconds", "on_end", "tenant"])
     _check_steps(saga["steps"])
     if "on_end" in saga:
         _check_fields(saga["on_end"], "on_end.", ["message_type"], ["context"])
 
-    if len(dumps(saga).encode()) > _MAX_SAGA_BYTES:
+    body = saga | {"key": row["key"]} if "key" in row else saga
+    if len(dumps(body).encode()) > _MAX_SAGA_BYTES:
         raise ValueError("a saga must have at most 64 KiB")
+
+
+def check_signal(row: dict[str, Any]) -> None:
+    _check_fields(row, "", ["saga_signal"], ["key", "saga_id"])
+    signal = row["saga_signal"]
+    _check_fields(signal, "", ["step"], ["value", "reject", "sender_service"])
+
+    value = signal.get("value")
+    if len(dumps(value).encode()) > _MAX_SIGNAL_BYTES:
+        raise ValueError(f"value must have at most {_MAX_SIGNAL_BYTES} bytes as JSON")
+    if _is_deeper(value, _MAX_DEPTH):
+        raise ValueError(f"value must be nested at most {_MAX_DEPTH} levels deep")
+
+
+def check_abort(row: dict[str, Any]) -> None:
+    _check_fields(row, "", ["saga_abort"], ["key", "saga_id"])
+
+
+def _is_deeper(value: object, levels: int) -> bool:
+    if not isinstance(value, dict | list):
+        return False
+    items = value.values() if isinstance(value, dict) else value
+    return levels == 0 or any(_is_deeper(item, levels - 1) for item in items)
 
 
 def _check_steps(steps: object) -> None:
@@ -57,7 +91,8 @@ def _check_steps(steps: object) -> None:
 
     for index, step in enumerate(steps):
         prefix = f"steps[{index}]."
-        _check_fields(step, prefix, ["name", "target_service", "action"], ["compensation", "pivot"])
+        _check_fields(step, prefix, ["name"], ["target_service", "action", "compensation", "pivot", "wait"])
+        _check_parts(step, prefix)
 
         earlier = steps[:index]
         if any(other["name"] == step["name"] for other in earlier):
@@ -70,9 +105,30 @@ def _check_steps(steps: object) -> None:
             raise ValueError(
                 f"{prefix}compensation would never be sent: the pivot and later steps are not undone"
             )
+        if (is_after_pivot or step.get("pivot")) and step.get("wait"):
+            raise ValueError(f"{prefix}wait is not allowed: the pivot and later steps cannot wait")
 
 
-def _check_fields(fields: object, prefix: str, required: Collection[str], optional: Collection[str]) -> None:
+def _check_parts(step: dict[str, Any], prefix: str) -> None:
+    if step.get("action"):
+        if not step.get("target_service"):
+            raise TypeError(f"{prefix}target_service is missing")
+    elif not step.get("wait"):
+        raise TypeError(f"{prefix}action is missing: a step needs an action or a wait")
+    else:
+        for name in ("target_service", "compensation"):
+            if step.get(name):
+                raise ValueError(f"{prefix}{name} needs an action")
+
+
+def _check_fields(fields: Any, prefix: str, required: Collection[str], optional: Collection[str]) -> None:
+    _check_names(fields, prefix, required, optional)
+    for name, value in fields.items():
+        if value is not None or name in required:
+            _check_value(name, value, prefix + name)
+
+
+def _check_names(fields: object, prefix: str, required: Collection[str], optional: Collection[str]) -> None:
     if not isinstance(fields, dict):
         raise TypeError(f"{prefix.removesuffix('.')} must be a dict")
     if unknown := fields.keys() - {*required, *optional}:
@@ -80,13 +136,9 @@ def _check_fields(fields: object, prefix: str, required: Collection[str], option
     if missing := set(required) - fields.keys():
         raise TypeError(f"{prefix}{min(missing)} is missing")
 
-    for name, value in fields.items():
-        if value is not None or name in required:
-            _check_value(name, value, prefix + name)
-
 
 def _check_value(name: str, value: object, path: str) -> None:
-    if name in ("name", "target_service", "topic"):
+    if name in ("name", "step", "target_service", "sender_service", "topic"):
         if not isinstance(value, str) or not _NAME.fullmatch(value):
             raise ValueError(f"{path} must match {_NAME.pattern}")
     elif name in _MAX_CHARS:
@@ -94,19 +146,30 @@ def _check_value(name: str, value: object, path: str) -> None:
             raise TypeError(f"{path} must be a string")
         if not 1 <= len(value) <= _MAX_CHARS[name]:
             raise ValueError(f"{path} must have 1 to {_MAX_CHARS[name]} characters")
-        if name != "idempotency_key" and _CONTROL_CHARACTER.search(value):
+        if name not in ("idempotency_key", "reject") and _CONTROL_CHARACTER.search(value):
             raise ValueError(f"{path} must have no control characters")
     elif name in _RANGES:
-        least, most = _RANGES[name]
-        is_whole = isinstance(value, int | float) and least <= value <= most and value % 1 == 0
-        if not is_whole or isinstance(value, bool):
-            raise ValueError(f"{path} must be a whole number from {least} to {most}")
+        _check_range(value, path, *_RANGES[name])
+    elif name == "wait":
+        _check_wait(value, path)
     elif name in ("action", "compensation"):
         _check_fields(value, f"{path}.", ["message_type", "content"], ["metadata", "priority", "max_retries"])
     elif name in ("pivot", "keep_reply") and not isinstance(value, bool):
         raise TypeError(f"{path} must be True or False")
     elif name == "metadata":
         _check_metadata(value, path)
+
+
+def _check_range(value: object, path: str, least: int, most: int) -> None:
+    is_whole = isinstance(value, int | float) and least <= value <= most and value % 1 == 0
+    if not is_whole or isinstance(value, bool):
+        raise ValueError(f"{path} must be a whole number from {least} to {most}")
+
+
+def _check_wait(wait: Any, path: str) -> None:
+    # Its timeout has another range than that of a saga.
+    _check_names(wait, f"{path}.", ["timeout_seconds"], [])
+    _check_range(wait["timeout_seconds"], f"{path}.timeout_seconds", 1, int(MAX_WAIT.total_seconds()))
 
 
 def _check_metadata(metadata: object, path: str) -> None:

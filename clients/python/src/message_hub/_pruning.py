@@ -10,6 +10,8 @@ from ._errors import NO_MESSAGE, NO_SAGA, NO_TRANSACTION, TRANSACTION_FORGOTTEN,
 
 # It outlasts the hub's dead letters, unless their retention is raised.
 RETENTION = timedelta(days=40)
+# The longest that a saga's step can wait for its signal.
+MAX_WAIT = timedelta(days=90)
 
 # The column with the id that the hub knows.
 TABLES = {
@@ -28,6 +30,18 @@ def timestamp_before(age: timedelta) -> str:
     return f"'{(datetime.now(timezone.utc) - age).isoformat(' ')}'"
 
 
+def age_condition(table: str, older_than: timedelta) -> str:
+    """Selects the records that are old enough to be deleted."""
+    is_old = f"updated_at < {timestamp_before(older_than)}"
+    if table == "hub_branch":
+        return f"{is_old} AND state <> 'prepared'"
+    if table == "hub_saga_step":
+        # These records refuse a late signal, which can come long after the saga has ended.
+        outlived_wait = f"updated_at < {timestamp_before(older_than + MAX_WAIT)}"
+        return f"{is_old} AND (state NOT IN ('compensated', 'refused') OR {outlived_wait})"
+    return is_old
+
+
 class Pruner:
     """`get` reads a path of the hub, and `execute` runs a statement in a transaction of its own."""
 
@@ -40,9 +54,7 @@ class Pruner:
 
     def prune(self, table: str, older_than: timedelta | None = None) -> None:
         key = TABLES[table]
-        is_old = f"updated_at < {timestamp_before(RETENTION if older_than is None else older_than)}"
-        if table == "hub_branch":
-            is_old += " AND state <> 'prepared'"
+        is_old = age_condition(table, RETENTION if older_than is None else older_than)
 
         def change(statement: str, ids: set[str]) -> None:
             if ids:

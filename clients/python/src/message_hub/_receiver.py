@@ -36,7 +36,8 @@ class Receiver:
     """The handlers of a service. Serve them with `asgi` or `wsgi`, or pass them to `Hub.consume`.
 
     `secret` verifies the hub's calls; give several during a rotation. `inbox` drops repeats.
-    `database` answers check-backs about an outbox, and `participant` the calls of transactions.
+    `database` answers check-backs about an outbox, and records the compensations of steps that wait.
+    `participant` answers the calls of transactions.
     After `handler_timeout` seconds, a handler has failed, and its message is retried.
     With `hub` and the database of an ORM, it prunes old records and recovers branches by itself.
     `reject_unreadable` rejects a message without a handler or with an invalid content, even in a saga.
@@ -54,10 +55,10 @@ class Receiver:
         reject_unreadable: bool = False,
     ) -> None:
         self._secrets = [secret] if isinstance(secret, str) else secret or []
-        self._handlers = Handlers(
-            MemoryInbox() if inbox is None else inbox, handler_timeout, reject_unreadable
-        )
         self._database = None if database is None else blocking(database)
+        self._handlers = Handlers(
+            MemoryInbox() if inbox is None else inbox, handler_timeout, reject_unreadable, self._database
+        )
         self._participant = participant
         self._hub = hub
         self._push_maintenance: Maintenance | None = None

@@ -47,6 +47,11 @@ def schema_of(connection: Connection) -> str | None:
     return (connection.get_execution_options().get("schema_translate_map") or {}).get(None)
 
 
+def schema_of_records(session: Session) -> str | None:
+    schema: str | None = session.info.get(_SCHEMA, schema_of(session.connection()))
+    return schema
+
+
 def execute(
     connection: Connection, schema: str | None, sql: str, parameters: Sequence[Any]
 ) -> Sequence[Sequence[Any]]:
@@ -81,7 +86,7 @@ class SessionAdapter(DatabaseAdapter[SessionT]):
         with sync_session(outer) as session, session.begin() as transaction, ExitStack() as guards:
             require_bind(session)
             connection = session.connection()
-            _begin_in_driver(connection)
+            begin_in_driver(connection)
 
             # A handler may switch to the schema of a tenant, but its record must stay in one table.
             session.info[_SCHEMA] = schema_of(connection)
@@ -131,7 +136,7 @@ def refuse_autocommit(connection: Connection) -> None:
         raise ValueError("the engine is in autocommit mode, so it has no transactions")
 
 
-def _begin_in_driver(connection: Connection) -> None:
+def begin_in_driver(connection: Connection) -> None:
     """sqlite3 begins a transaction only before a write, so the release of a savepoint would commit."""
     require_supported(connection.dialect.name)
     refuse_autocommit(connection)

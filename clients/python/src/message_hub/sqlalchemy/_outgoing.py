@@ -2,16 +2,35 @@
 
 import logging
 import weakref
+from collections.abc import Callable, Coroutine, Sequence
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
 from sqlalchemy import Connection, event
 from sqlalchemy.orm import Session, registry
+from sqlalchemy.util import greenlet_spawn
 
-from .._outgoing import NO_TRANSACTION, NOT_BEGUN, Entry, Writer, insert, unsupported, warn_without_relay
+from .._outgoing import (
+    NO_TRANSACTION,
+    NOT_BEGUN,
+    AsyncOutgoing,
+    Entry,
+    Outgoing,
+    insert,
+    unsupported,
+    warn_without_relay,
+)
 from .._tracing import Inherited
-from ._database import execute, refuse_autocommit, require_bind, schema_of, sync_session
+from ._database import (
+    begin_in_driver,
+    execute,
+    refuse_autocommit,
+    require_bind,
+    schema_of,
+    schema_of_records,
+    sync_session,
+)
 from ._tables import metadata_for
 
 logger = logging.getLogger("message_hub")
@@ -20,6 +39,8 @@ logger = logging.getLogger("message_hub")
 _UNDECIDED = f"{__name__}.undecided"
 # In `Session.info`: the transaction from which a message was expunged.
 _EXPUNGED_FROM = f"{__name__}.expunged_from"
+# In `Session.info`: the transaction of each signal that is still to be awaited.
+_NOT_AWAITED = f"{__name__}.not_awaited"
 
 _last_session: ContextVar["weakref.ref[Session]"] = ContextVar("message_hub_last_session")
 
@@ -47,14 +68,15 @@ def _before_insert(_mapper: object, connection: Connection, _row: _Row) -> None:
     refuse_autocommit(connection)
 
 
-def writer(source: Any) -> Writer:
+def outgoing_for(source: Any) -> Outgoing:
     # A scoped session returns the current one.
-    target: object = sync_session(source() if hasattr(source, "session_factory") else source)
+    current = source() if hasattr(source, "session_factory") else source
+    target: object = sync_session(current)
     if not isinstance(target, Session | Connection):
         raise unsupported(source)
     transaction = target.get_transaction()
 
-    def write(entry: Entry) -> None:
+    def require_open() -> None:
         # After the last commit, SQLAlchemy would begin another transaction, which nobody commits.
         if transaction is None or transaction is not target.get_transaction():
             raise RuntimeError(NOT_BEGUN)
@@ -62,6 +84,18 @@ def writer(source: Any) -> Writer:
         if not transaction.is_active:
             raise RuntimeError(NO_TRANSACTION)
 
+    def execute_on_records(sql: str, parameters: Sequence[Any]) -> Sequence[Any]:
+        require_open()
+        if isinstance(target, Connection):
+            connection, schema = target, schema_of(target)
+        else:
+            connection, schema = target.connection(), schema_of_records(target)
+
+        begin_in_driver(connection)
+        return execute(connection, schema, sql, parameters)
+
+    def write(entry: Entry) -> None:
+        require_open()
         if isinstance(target, Connection):
             refuse_autocommit(target)
             _refuse_overtaking(entry.ordering_key)
@@ -80,7 +114,26 @@ def writer(source: Any) -> Writer:
         event.listen(target, "after_commit", _on_decision)
         event.listen(target, "after_rollback", _on_decision)
         event.listen(target, "after_transaction_end", _on_end)
-    return write
+
+    if isinstance(target, Session) and target is not current:
+        return AsyncOutgoing(execute_on_records, write, partial(_defer, target))
+    return Outgoing(execute_on_records, write)
+
+
+def _defer(session: Session, function: Callable[[], None]) -> Coroutine[Any, Any, None]:
+    """The other methods need no `await`, so it is easily forgotten, which would lose the signal."""
+    transaction = session.get_transaction()
+    if transaction is None:
+        raise RuntimeError(NOT_BEGUN)
+
+    not_awaited = session.info.setdefault(_NOT_AWAITED, [])
+    not_awaited.append(transaction)
+
+    async def signal_saga() -> None:
+        not_awaited.remove(transaction)
+        await greenlet_spawn(function)
+
+    return signal_saga()
 
 
 def _refuse_overtaking(key: str | None) -> None:
@@ -115,6 +168,8 @@ def _on_expunge(session: Session, instance: object) -> None:
 def _before_commit(session: Session) -> None:
     if session.info.get(_EXPUNGED_FROM) is session.get_transaction():
         raise RuntimeError("an outgoing message was expunged from the session: flush before `expunge_all`")
+    if session.get_transaction() in session.info.get(_NOT_AWAITED, ()):
+        raise RuntimeError("a signal was not sent: with an AsyncSession, await `signal_saga`")
 
 
 def _after_flush(session: Session, _context: object) -> None:

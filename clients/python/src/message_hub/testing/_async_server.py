@@ -3,12 +3,14 @@
 import asyncio
 import os
 from contextlib import AsyncExitStack
+from uuid import UUID
 
 from typing_extensions import Self
 
 from .._async_client import AsyncHub
 from .._receiver import Receiver
 from .._runtime import in_thread
+from ..types import SagaView
 from ._failures import AsyncWatchingTransport
 from ._server import HubServer
 
@@ -45,6 +47,51 @@ class AsyncHubServer:
     async def run(self, *arguments: str | os.PathLike[str]) -> str:
         """Like `HubServer.run`."""
         return await in_thread(lambda: self._server.run(*arguments))
+
+    async def signal_saga(
+        self,
+        step: str,
+        *,
+        key: str | None = None,
+        id: str | UUID | None = None,
+        value: object = None,
+        reject: str | None = None,
+        sender: str | None = None,
+        timeout: float = 30,
+    ) -> SagaView:
+        """Like `HubServer.signal_saga`."""
+        return await in_thread(
+            lambda: self._server.signal_saga(
+                step, key=key, id=id, value=value, reject=reject, sender=sender, timeout=timeout
+            )
+        )
+
+    async def abort_saga(
+        self,
+        *,
+        key: str | None = None,
+        id: str | UUID | None = None,
+        sender: str | None = None,
+        timeout: float = 30,
+    ) -> SagaView:
+        """Like `HubServer.abort_saga`."""
+        return await in_thread(
+            lambda: self._server.abort_saga(key=key, id=id, sender=sender, timeout=timeout)
+        )
+
+    async def expire_wait(
+        self,
+        step: str,
+        *,
+        key: str | None = None,
+        id: str | UUID | None = None,
+        sender: str | None = None,
+        timeout: float = 30,
+    ) -> SagaView:
+        """Like `HubServer.expire_wait`."""
+        return await in_thread(
+            lambda: self._server.expire_wait(step, key=key, id=id, sender=sender, timeout=timeout)
+        )
 
     async def wait_until_idle(self, timeout: float = 30) -> None:
         """Like `HubServer.wait_until_idle`."""

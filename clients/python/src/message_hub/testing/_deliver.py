@@ -20,6 +20,7 @@ def deliver(receiver: Receiver, message_type: str, content: object, **fields: An
     """Runs the handler in this thread. Returns its reply as a caller gets it, or raises its exception.
 
     `fields` are those of `Message`, such as `id` for a repeat. `saga` and `schedule` can be dicts.
+    That of `saga` needs `id` and `step`, and can have `phase`, `replies`, `signals` and `waits`.
     An unreadable message raises `Retry` in a saga, and otherwise `Reject`.
     """
     with without_persistent_connections():

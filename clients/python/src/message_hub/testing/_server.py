@@ -8,17 +8,20 @@ import sysconfig
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
+from uuid import UUID
 
 from typing_extensions import Self
 
-from .._calls import SAGA_ACTIVE
+from .._calls import SAGA_ACTIVE, path, require_saga, saga_page
 from .._client import Hub
 from .._django_connections import without_persistent_connections
 from .._errors import NO_MESSAGE, HubError
 from .._receiver import Receiver
+from ..types import SagaItem, SagaView
 from ._failures import POLL_INTERVAL, Failures, WatchingTransport
 from ._relay import Relay
 
@@ -96,16 +99,74 @@ class HubServer:
             raise RuntimeError(f"message-hub exited with {done.returncode}:\n{done.stdout}{done.stderr}")
         return done.stdout
 
+    def signal_saga(
+        self,
+        step: str,
+        *,
+        key: str | None = None,
+        id: str | UUID | None = None,
+        value: object = None,
+        reject: str | None = None,
+        sender: str | None = None,
+        timeout: float = 30,
+    ) -> SagaView:
+        """Like `Hub.signal_saga`, but first waits until the relays have sent their rows and the saga exists.
+
+        `sender` is needed only if several services use the same `key`.
+        """
+        saga_id = self._find_saga(key, id, sender, timeout)
+        return self._operator.signal_saga(step, id=saga_id, value=value, reject=reject)
+
+    def abort_saga(
+        self,
+        *,
+        key: str | None = None,
+        id: str | UUID | None = None,
+        sender: str | None = None,
+        timeout: float = 30,
+    ) -> SagaView:
+        """Like `Hub.abort_saga`. It finds the saga as `signal_saga` does."""
+        return self._operator.abort_saga(id=self._find_saga(key, id, sender, timeout))
+
+    def expire_wait(
+        self,
+        step: str,
+        *,
+        key: str | None = None,
+        id: str | UUID | None = None,
+        sender: str | None = None,
+        timeout: float = 30,
+    ) -> SagaView:
+        """Waits until a saga waits at `step`, and then ends that wait as its timeout would."""
+        saga_id = self._find_saga(key, id, sender, timeout)
+        for _ in self._polls(timeout):
+            saga = self._operator.call("GET", path("sagas", saga_id))
+            found = next((one for one in saga["steps"] if one["name"] == step and one.get("wait")), None)
+            if found is None:
+                raise ValueError(f"the saga {saga_id} has no step {step} that waits")
+
+            # If the saga has gone past the wait, the hub's refusal says so.
+            if found["status"] not in ("pending", "running") or saga["status"] != "running":
+                expired: SagaView = self._operator.call(
+                    "POST", path("sagas", saga_id, "expire"), {"step": step}
+                )
+                return expired
+        raise TimeoutError(f"the saga {saga_id} has not begun to wait at the step {step}")
+
     def wait_until_idle(self, timeout: float = 30) -> None:
-        """Waits until no saga runs, and no relay, service or topic has an open message, except held ones."""
+        """Waits until no saga runs, and no relay, service or topic has an open message, except held ones.
+
+        A saga that waits for a signal does not count as running.
+        """
         deadline = time.monotonic() + timeout
         previous = None
         while True:
-            unsent = [reason for relay in self._relays if (reason := relay.unsent())]
+            unsent = self._unsent()
             sagas = [
                 saga["id"]
                 for status in SAGA_ACTIVE
-                for saga in self._operator.call("GET", f"/sagas?status={status}")["items"]
+                for saga in self._sagas(status=status)
+                if not saga.get("waiting_until")
             ]
             sagas = sagas or self._unannounced_sagas()
             backlogs = self._backlogs()
@@ -121,6 +182,45 @@ class HubServer:
                 raise TimeoutError(f"messages or sagas are still open: {open_messages or sagas or unsent}")
             previous = backlogs
             time.sleep(POLL_INTERVAL)
+
+    def _polls(self, timeout: float) -> Iterator[None]:
+        deadline = time.monotonic() + timeout
+        while True:
+            self._failures.raise_first()
+            yield
+            if time.monotonic() > deadline:
+                return
+            time.sleep(POLL_INTERVAL)
+
+    def _unsent(self) -> list[str]:
+        return [reason for relay in self._relays if (reason := relay.unsent())]
+
+    def _sagas(self, **filters: str | None) -> list[SagaItem]:
+        sagas: list[SagaItem] = []
+        cursor = None
+        while True:
+            page = self._operator._transport.run(saga_page(filters, cursor))
+            sagas += page["items"]
+            if not (cursor := page.get("next_cursor")):
+                return sagas
+
+    def _find_saga(
+        self, key: str | None, saga_id: str | UUID | None, sender: str | None, timeout: float
+    ) -> str:
+        require_saga(key, saga_id)
+        for _ in self._polls(timeout):
+            # A row may start the key's next saga, or be a signal that the test has sent before.
+            if unsent := self._unsent():
+                continue
+            if saga_id is not None:
+                return str(saga_id)
+
+            sagas = self._sagas(key=key, sender_service=sender)
+            if len({saga.get("sender_service") for saga in sagas}) > 1:
+                raise ValueError(f"several services have a saga with the key {key}: pass `sender`")
+            if sagas:
+                return sagas[0]["id"]
+        raise TimeoutError(f"a row is not sent: {unsent}" if unsent else f"no saga has the key {key}")
 
     def _watch(self, receiver: Receiver) -> None:
         receiver._handlers.observers.append(self._failures.observe)
