@@ -3,7 +3,8 @@
 use uuid::{Builder, Uuid, Version};
 
 use super::wire::saga_to_bytes;
-use super::{saga_from_bytes, transaction_to_bytes};
+use super::{saga_archive, saga_from_bytes, transaction_to_bytes};
+use crate::id::SagaId;
 use crate::message::hash_parts;
 use crate::port::StoreError;
 use crate::saga::Saga;
@@ -15,7 +16,7 @@ use crate::transaction::{Transaction, TransactionId};
 pub struct ArchiveRow {
     /// The id of the transaction or saga, or one that is made from its key.
     pub id: Uuid,
-    /// When it ended. Both of its rows are kept for the same time from then on.
+    /// When it ended. All of its rows are kept for the same time from then on.
     pub ended_at: Timestamp,
     /// What the store keeps, and never reads.
     pub record: Vec<u8>,
@@ -46,19 +47,27 @@ impl ArchiveRow {
         rows
     }
 
-    /// The same for a saga. Its second row holds only its id.
+    /// The same for a saga. The rows that lead from its idempotency key and from its key hold only its id.
     #[must_use]
     pub fn for_saga(saga: &Saga) -> Vec<Self> {
         let Some(ended_at) = saga.ended_at() else { return Vec::new() };
         let mut rows = vec![Self { id: saga.id.0, ended_at, record: saga_to_bytes(saga) }];
-        if let Some((key, _)) = &saga.definition.key {
-            rows.push(Self {
-                id: Self::saga_key_id(&saga.definition.owner, key),
-                ended_at,
-                record: saga.id.0.into(),
-            });
+        if let Some((key, _)) = &saga.definition.idempotency_key {
+            rows.push(Self::leading_to(saga.id, Self::saga_key_id(&saga.definition.owner, key), ended_at));
         }
+        rows.extend(saga_archive::key_index_id(saga).map(|id| Self::leading_to(saga.id, id, ended_at)));
         rows
+    }
+
+    /// A row that holds only the id of a saga.
+    pub(super) fn leading_to(saga: SagaId, id: Uuid, ended_at: Timestamp) -> Self {
+        Self { id, ended_at, record: saga.0.into() }
+    }
+
+    /// Reads the record of such a row.
+    pub(crate) fn read_saga_id(record: &[u8]) -> Result<SagaId, StoreError> {
+        let id = Uuid::from_slice(record);
+        id.map(SagaId).map_err(|error| StoreError::Corrupt(format!("archived key of a saga: {error}")))
     }
 
     /// The saga in this row; `None` if it holds something else.

@@ -70,7 +70,7 @@ pub enum DatabaseCommand {
         /// The new one.
         marker: Marker,
     },
-    /// The database has lost its marker. Makes all open sagas stuck.
+    /// The database has lost its marker. Makes the open sagas stuck, except those that wait for a signal.
     Rewound {
         /// Refused unless this is the newest one.
         lost: Marker,
@@ -92,7 +92,7 @@ impl State {
     /// saga has gone on since, so the message must not be delivered.
     #[must_use]
     pub fn is_stale_saga_message(&self, saga: SagaId, message: MessageId) -> bool {
-        let is_current = self.sagas.open().get(&saga).is_some_and(|saga| saga.current.message == message);
+        let is_current = self.sagas.by_message().get(&message).is_some_and(|owner| owner.id == saga);
         !is_current && self.database.rewound_at.is_some_and(|at| message.time() <= at)
     }
 }
@@ -110,7 +110,7 @@ pub(super) fn apply(
             replace_marker(state, Some(*lost), *marker)?;
             state.database.rewound_at = Some(cx.clock);
             state.database.extend_loss(*since, cx.clock);
-            state.sagas.mark_restored(cx.clock);
+            state.sagas.mark_rewound(cx.clock);
         }
         DatabaseCommand::MessagesLost { messages } => {
             for (id, message) in messages {

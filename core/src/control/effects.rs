@@ -112,7 +112,11 @@ mod tests {
 
     fn start_saga(number: u128) -> Command {
         let definition = saga::tests::definition("c").into();
-        Command::Saga(SagaCommand::Start { id: SagaId(Uuid::from_u128(number)), definition })
+        Command::Saga(SagaCommand::Start {
+            id: SagaId(Uuid::from_u128(number)),
+            definition,
+            limits: saga::Limits::FIXED,
+        })
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! command does.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
@@ -10,7 +11,7 @@ use super::{Formats, Refusal, SagaCommand, State};
 use crate::delivery::{SettleOutcome, Settlement};
 use crate::id::{MessageId, SagaId};
 use crate::port::Claimed;
-use crate::saga::{Definition, Refused, Saga};
+use crate::saga::{Definition, Limits, Refused, Saga};
 
 const WITHHELD_ERROR: &str =
     "a restore, a recovery or a loss of writes has stopped its saga; it may have been delivered before";
@@ -53,17 +54,31 @@ pub(super) fn record_restored(state: &mut State) {
 }
 
 pub(super) fn apply(state: &mut State, command: &SagaCommand) -> Result<CachedReply, Refusal> {
+    // The text of a refusal is a part of the state, and older versions name these formats first.
     check_formats(state, Formats::V0_3)?;
-    let now = state.clock;
+    check_formats(state, command.required_formats())?;
+
+    let (now, formats) = (state.clock, state.formats);
     match command {
-        SagaCommand::Start { id, definition } => start(state, *id, definition),
+        SagaCommand::Start { id, definition, limits } => start(state, *id, definition, *limits),
         SagaCommand::Advance { id, message, report } => {
             let advanced = update(state, *id, |saga| {
                 saga.advance(*message, report.clone(), now).then_some(()).ok_or(Refused::OtherMove)
             });
             Ok(CachedReply::Changed(advanced.is_ok().into()))
         }
-        SagaCommand::Abort { id } => update(state, *id, |saga| saga.abort(now)),
+        SagaCommand::Signal { id, signal } => update(state, *id, |saga| saga.signal(signal.clone(), now)),
+        SagaCommand::TimeOutWaits { ids } => {
+            Ok(CachedReply::Changed(ids.iter().map(|id| u32::from(time_out_if_due(state, *id))).sum()))
+        }
+        SagaCommand::ExpireWait { id, step } => update(state, *id, |saga| saga.time_out(*step, now)),
+        SagaCommand::RefuseAbort { id, message } => {
+            let refused = update(state, *id, |saga| {
+                saga.refuse_abort(*message).then_some(()).ok_or(Refused::OtherMove)
+            });
+            Ok(CachedReply::Changed(refused.is_ok().into()))
+        }
+        SagaCommand::Abort { id } => update(state, *id, |saga| saga.abort_under(formats, now)),
         SagaCommand::Retry { id, message } => update(state, *id, |saga| saga.retry(*message, now)),
         SagaCommand::Resolve { id, message, resolution } => {
             check_note(&resolution.note)?;
@@ -78,7 +93,6 @@ pub(super) fn apply(state: &mut State, command: &SagaCommand) -> Result<CachedRe
             Ok(CachedReply::Done)
         }
         SagaCommand::Erase { id, at } => {
-            check_formats(state, Formats::V0_4)?;
             if let Some(saga) = state.sagas.ended().get(id) {
                 let mut saga = Saga::clone(saga);
                 saga.erase(*at);
@@ -89,25 +103,45 @@ pub(super) fn apply(state: &mut State, command: &SagaCommand) -> Result<CachedRe
     }
 }
 
-fn start(state: &mut State, id: SagaId, definition: &Arc<Definition>) -> Result<CachedReply, Refusal> {
-    if definition.on_end.is_some() {
-        check_formats(state, Formats::V0_5)?;
-    }
-
-    let by_key = definition.key.as_ref().and_then(|(key, _)| state.sagas.get_by_key(&definition.owner, key));
-    if let Some(first) = by_key.or_else(|| state.sagas.get(id)) {
-        let is_repeat = first.definition.key == definition.key;
+fn start(
+    state: &mut State,
+    id: SagaId,
+    definition: &Arc<Definition>,
+    limits: Limits,
+) -> Result<CachedReply, Refusal> {
+    let sagas = &state.sagas;
+    let idempotency_key = definition.idempotency_key.as_ref();
+    let repeated = idempotency_key.and_then(|(key, _)| sagas.get_by_idempotency_key(&definition.owner, key));
+    if let Some(first) = repeated.or_else(|| sagas.get(id)) {
+        let is_repeat = first.definition.idempotency_key == definition.idempotency_key;
         return if is_repeat { Ok(CachedReply::Saga(first.id)) } else { Err(Refused::KeyReused.into()) };
     }
     if let Some(error) = definition.check().into_iter().next() {
         return Err(invalid(error));
     }
-    let saga = Saga::start(id, Arc::clone(definition), state.clock);
-    if !state.sagas.has_room_for(&saga, state.limit_owner(&definition.owner)) {
+
+    let mut saga = Saga::start(id, Arc::clone(definition), state.clock);
+    let key = definition.sender().zip(definition.key.as_deref());
+    if let Some(previous) = key.and_then(|(sender, key)| sagas.newest_with_key(sender, key)) {
+        if previous.holds_key() {
+            return Err(Refused::key_held_by(previous).into());
+        }
+        // This time orders the sagas of a key, and the clock stands still while a leader's is behind.
+        saga.created_at = saga.created_at.max(previous.created_at.plus(Duration::from_millis(1)));
+    }
+
+    if !sagas.has_room_for(&saga, state.limit_owner(&definition.owner), limits) {
         return Err(Refused::TooMany.into());
     }
     state.sagas.put(saga);
     Ok(CachedReply::Saga(id))
+}
+
+/// Returns whether the saga's wait has timed out now.
+fn time_out_if_due(state: &mut State, id: SagaId) -> bool {
+    let now = state.clock;
+    let is_due = state.sagas.get(id).and_then(|saga| saga.waits_until()).is_some_and(|end| end <= now);
+    is_due && update(state, id, |saga| saga.time_out(saga.current.step, now)).is_ok()
 }
 
 /// Changes one saga. A refused command changes nothing.

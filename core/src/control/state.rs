@@ -171,7 +171,7 @@ impl State {
     /// The messages whose records sagas, schedules and transactions may still ask for.
     #[must_use]
     pub fn referenced_messages(&self) -> HashSet<MessageId> {
-        let moves = self.sagas.open().values().map(|saga| saga.current.message);
+        let moves = self.sagas.by_message().keys().copied();
         let held =
             self.transactions.all().values().flat_map(|transaction| transaction.messages.iter().copied());
         moves.chain(self.firings.keys().copied()).chain(held).collect()

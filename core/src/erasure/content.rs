@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::message::{Extras, Message, Record, Template};
-use crate::saga::Saga;
+use crate::saga::{Saga, SignalContent};
 use crate::time::Timestamp;
 
 /// The JSON text that takes the place of a content.
@@ -19,6 +19,7 @@ impl Extras {
 
         if let Some(saga) = &mut extras.saga {
             saga.replies = "{}".to_owned();
+            saga.signals = None;
         }
         extras
     }
@@ -31,7 +32,7 @@ impl Message {
         self.extras.as_ref()?.erased_at
     }
 
-    /// Removes its content, its metadata, and the replies that its saga has passed on.
+    /// Removes its content, its metadata, and the replies and signals that its saga has passed on.
     pub fn erase(&mut self, at: Timestamp) {
         self.content = ERASED_CONTENT.into();
         self.metadata = None;
@@ -61,11 +62,20 @@ impl Template {
 }
 
 impl Saga {
-    /// Removes the contents and metadata of all steps, and their replies. It must have ended.
+    /// Removes the contents and metadata of all steps, their replies and signals, and its key. It must have ended.
     pub fn erase(&mut self, at: Timestamp) {
         self.erased_at.get_or_insert(at);
 
-        Arc::make_mut(&mut self.definition).templates_mut().for_each(Template::erase);
+        let definition = Arc::make_mut(&mut self.definition);
+        definition.templates_mut().for_each(Template::erase);
+        definition.key = None;
+
+        for signal in &mut self.signals {
+            match &mut signal.content {
+                SignalContent::Value(value) => *value = ERASED_CONTENT.into(),
+                SignalContent::Rejection(reason) => *reason = "".into(),
+            }
+        }
 
         let moves = self.history.iter_mut().chain([&mut self.current]);
         for report in moves.filter_map(|one| one.report.as_mut()) {

@@ -169,7 +169,7 @@ mod tests {
             step: "pay".parse().unwrap(),
             phase: SagaPhase::Compensation,
         };
-        let saga = Some(SagaExtras { origin, replies: "{}".to_owned() });
+        let saga = Some(SagaExtras::new(origin, "{}"));
         record.message.extras = Some(Arc::new(Extras { saga, ..Extras::default() }));
         assert_eq!(Exclusion::find(&spec, &record, spec.started_at), Some(Exclusion::SagaStep));
 

@@ -160,7 +160,7 @@ mod tests {
             keep_reply: true,
             topic: "orders".parse().ok(),
             publication_id: Some(id(2)),
-            saga: Some(SagaExtras { origin, replies: "{}".to_owned() }),
+            saga: Some(SagaExtras::new(origin, "{}")),
             schedule: Some(ScheduleOrigin {
                 name: "nightly".parse().unwrap(),
                 scheduled_at: NOW.to_string(),

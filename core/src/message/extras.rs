@@ -60,16 +60,30 @@ pub struct SagaExtras {
     pub origin: SagaOrigin,
     /// JSON text of an object: the replies so far, by step.
     pub replies: String,
+    /// The same for the values of signals, if any step of the saga waits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signals: Option<String>,
+    /// Whether its own step waits for a signal.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub waits: bool,
 }
 
 impl SagaExtras {
+    /// Those of a saga without waits.
+    #[must_use]
+    pub fn new(origin: SagaOrigin, replies: &str) -> Self {
+        Self { origin, replies: replies.to_owned(), signals: None, waits: false }
+    }
+
     /// What the target gets.
     ///
     /// # Errors
-    /// The stored replies are not JSON.
+    /// The stored replies or signals are not JSON.
     pub fn to_context(&self) -> Result<SagaContext, serde_json::Error> {
         let SagaOrigin { id, step, phase } = self.origin.clone();
-        Ok(SagaContext { id, step, phase, replies: RawValue::from_string(self.replies.clone())? })
+        let replies = RawValue::from_string(self.replies.clone())?;
+        let signals = self.signals.clone().map(RawValue::from_string).transpose()?;
+        Ok(SagaContext { id, step, phase, replies, signals, waits: self.waits })
     }
 }
 
@@ -102,8 +116,8 @@ impl Extras {
     #[must_use]
     pub fn size_hint(&self) -> usize {
         // Escapes can double a text.
-        let replies = self.saga.as_ref().map_or(0, |saga| saga.replies.len());
-        128 + 2 * (replies + self.tenant.as_deref().map_or(0, str::len))
+        let passed_on = |saga: &SagaExtras| saga.replies.len() + saga.signals.as_deref().map_or(0, str::len);
+        128 + 2 * (self.saga.as_ref().map_or(0, passed_on) + self.tenant.as_deref().map_or(0, str::len))
     }
 
     /// The text that a store keeps.

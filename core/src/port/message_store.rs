@@ -318,6 +318,10 @@ pub trait MessageStore: Send + Sync + 'static {
     /// Cancels a message that no node holds a claim on.
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError>;
 
+    /// Like [`cancel`](Self::cancel), but a message that was ever claimed is a conflict. Needs
+    /// [`Formats::V0_6`](crate::control::Formats::V0_6).
+    async fn cancel_untried(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError>;
+
     /// Sends a dead letter again: same id, attempts kept, `retry_count` reset. It joins the end of its
     /// ordering key, unless it blocks that key.
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError>;

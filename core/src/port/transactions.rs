@@ -141,9 +141,7 @@ pub trait TransactionStore: Send + Sync + 'static {
         let Some(record) = self.read_archive(ArchiveRow::saga_key_id(owner, key), deadline).await? else {
             return Ok(None);
         };
-        let id = Uuid::from_slice(&record)
-            .map_err(|error| StoreError::Corrupt(format!("archived key of a saga: {error}")))?;
-        self.archived_saga(SagaId(id), deadline).await
+        self.archived_saga(ArchiveRow::read_saga_id(&record)?, deadline).await
     }
 
     /// Deletes transactions and sagas that ended more than `retention` ago, at most `limit` of them. Returns

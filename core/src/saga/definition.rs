@@ -5,8 +5,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::error::FieldError;
-use crate::id::StepName;
+use crate::id::{ServiceName, StepName};
 use crate::message::{Fingerprint, Template};
+use crate::origin::SagaPhase;
 
 /// Most steps of a saga.
 pub const MAX_STEPS: usize = 20;
@@ -14,18 +15,42 @@ pub const MAX_STEPS: usize = 20;
 pub const MAX_DEFINITION_BYTES: usize = 64 << 10;
 /// The longest timeout: a week.
 pub const MAX_TIMEOUT_S: u32 = 7 * 86_400;
+/// The longest wait for a signal: 90 days.
+pub const MAX_WAIT_S: u32 = 90 * 86_400;
 
 /// A step of a saga.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Step {
     /// Its name.
     pub name: StepName,
-    /// The message that does it.
-    pub action: Template,
+    /// The service that gets its messages. A step without an action has the saga's sender here.
+    pub target: ServiceName,
+    /// The message that does it. Only a step that waits can do without one.
+    pub action: Option<Template>,
     /// The message that undoes it, to the same service.
     pub compensation: Option<Template>,
     /// Whether it cannot be undone: once it is done, the saga only goes forward.
     pub is_pivot: bool,
+    /// If set, the step also needs a signal, and waits this many seconds for it after its action.
+    pub wait_s: Option<u32>,
+}
+
+impl Step {
+    /// A step that is done when this action has succeeded.
+    #[must_use]
+    pub fn new(name: StepName, action: Template) -> Self {
+        let target = action.target.clone();
+        Self { name, target, action: Some(action), compensation: None, is_pivot: false, wait_s: None }
+    }
+
+    /// Its action or its compensation.
+    #[must_use]
+    pub const fn template(&self, phase: SagaPhase) -> Option<&Template> {
+        match phase {
+            SagaPhase::Action => self.action.as_ref(),
+            SagaPhase::Compensation => self.compensation.as_ref(),
+        }
+    }
 }
 
 /// The part of a saga that never changes.
@@ -34,8 +59,10 @@ pub struct Definition {
     /// The subject of the token that started it.
     pub owner: Arc<str>,
     /// The owner's idempotency key, with the body that it came with.
-    pub key: Option<(Arc<str>, Fingerprint)>,
-    /// The time for all actions before the pivot, in seconds.
+    pub idempotency_key: Option<(Arc<str>, Fingerprint)>,
+    /// Its name among the sagas of its sender.
+    pub key: Option<Arc<str>>,
+    /// The time for all actions before the pivot, in seconds. Waits do not count.
     pub timeout_s: u32,
     /// The steps, in order.
     pub steps: Vec<Step>,
@@ -52,6 +79,24 @@ impl Definition {
         self.steps.iter().position(|step| step.is_pivot).unwrap_or(self.steps.len())
     }
 
+    /// The service in whose name it runs. Every valid definition has one.
+    #[must_use]
+    pub fn sender(&self) -> Option<&ServiceName> {
+        self.steps.first().map(|step| step.action.as_ref().map_or(&step.target, |action| &action.sender))
+    }
+
+    /// Whether any step waits for a signal.
+    #[must_use]
+    pub fn has_waits(&self) -> bool {
+        self.steps.iter().any(|step| step.wait_s.is_some())
+    }
+
+    /// The step of this name with its index, if it waits for a signal.
+    #[must_use]
+    pub fn waiting_step(&self, name: &StepName) -> Option<(usize, &Step)> {
+        self.steps.iter().enumerate().find(|(_, step)| step.name == *name && step.wait_s.is_some())
+    }
+
     /// Bytes of its messages.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -60,15 +105,13 @@ impl Definition {
 
     /// All messages that it can send.
     pub fn templates(&self) -> impl Iterator<Item = &Template> {
-        self.steps.iter().flat_map(|step| step.compensation.iter().chain([&step.action])).chain(&self.on_end)
+        self.steps.iter().flat_map(|step| step.compensation.iter().chain(&step.action)).chain(&self.on_end)
     }
 
     /// The same, to change them.
     pub fn templates_mut(&mut self) -> impl Iterator<Item = &mut Template> {
-        let steps = self
-            .steps
-            .iter_mut()
-            .flat_map(|step| std::iter::once(&mut step.action).chain(&mut step.compensation));
+        let steps =
+            self.steps.iter_mut().flat_map(|step| step.action.iter_mut().chain(&mut step.compensation));
         steps.chain(&mut self.on_end)
     }
 
@@ -100,6 +143,18 @@ impl Definition {
             }
             if index >= pivot && step.compensation.is_some() {
                 reject("compensation", "would never be sent: the pivot and later steps are not undone");
+            }
+            if step.action.is_none() && step.wait_s.is_none() {
+                reject("action", "is required, unless the step has `wait`");
+            }
+            if step.action.is_none() && step.compensation.is_some() {
+                reject("compensation", "has nothing to undo: the step has no action");
+            }
+            if index >= pivot && step.wait_s.is_some() {
+                reject("wait", "is allowed only before the pivot: a later timeout could not be compensated");
+            }
+            if step.wait_s.is_some_and(|seconds| !(1..=MAX_WAIT_S).contains(&seconds)) {
+                reject("wait/timeout_seconds", "must be at least a second, and at most 90 days");
             }
         }
         errors

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hub_types::origin::SagaPhase;
 use serde_json::json;
 
-use super::{Cause, Move, Outcome, Saga};
+use super::{Cause, Outcome, Saga};
 use crate::id::MessageId;
 use crate::message::{Extras, NewMessage, Template, derived_id};
 use crate::time::Timestamp;
@@ -27,7 +27,8 @@ impl Saga {
         let template = Template { content: self.end_content(&on_end.content).into(), ..on_end.clone() };
 
         // It belongs in the same timeline as the steps.
-        let of_steps = self.definition.steps.iter().find_map(|step| step.action.correlation_id.as_deref());
+        let of_steps =
+            self.definition.steps.iter().find_map(|step| step.action.as_ref()?.correlation_id.as_deref());
         let correlation_id = of_steps.map_or_else(|| self.correlation_id(), str::to_owned);
 
         let extras = Extras { ended_saga: Some(self.id), ..Extras::default() };
@@ -37,21 +38,35 @@ impl Saga {
         })
     }
 
-    /// The replies and the context are JSON text, and stay exactly as they were written.
+    /// The replies, the signals and the context are JSON text, and stay exactly as they were written.
     fn end_content(&self, context: &str) -> String {
-        let failed = self.moves().rfind(|one| one.phase == SagaPhase::Action).filter(|one| !one.is_done());
-        let failed_step = failed.and_then(|one| self.definition.steps.get(one.step));
-        let is_rejected =
-            |one: &&Move| one.report.as_ref().is_some_and(|report| report.outcome == Outcome::Rejected);
+        let (failed_step, rejection) = self.failure().unzip();
+        let failed_step = failed_step.and_then(|index| self.definition.steps.get(index));
+        let signals = self.signal_values().map(|values| format!(r#","signals":{values}"#));
 
         format!(
-            r#"{{"saga_id":"{}","status":"{}","cause":{},"failed_step":{},"rejection":{},"replies":{},"context":{context}}}"#,
+            r#"{{"saga_id":"{}","status":"{}","cause":{},"failed_step":{},"rejection":{},"replies":{}{},"context":{context}}}"#,
             self.id,
             self.status().as_str(),
             json!(self.cause.map(Cause::as_str)),
             json!(failed_step.map(|step| step.name.as_str())),
-            failed.filter(is_rejected).and_then(Move::reply).unwrap_or("null"),
+            rejection.flatten().as_deref().unwrap_or("null"),
             self.replies(),
+            signals.unwrap_or_default(),
         )
+    }
+
+    /// The index of the step that did not succeed, with the JSON text of its rejection.
+    fn failure(&self) -> Option<(usize, Option<String>)> {
+        // Such a signal can be for a step that the saga has never reached.
+        let rejection = self.signals.iter().find_map(|signal| Some((signal.step, signal.rejection()?)));
+        if let Some((step, reason)) = rejection {
+            return Some((step, Some(json!(reason).to_string())));
+        }
+
+        let last = self.moves().rfind(|one| one.phase == SagaPhase::Action)?;
+        let rejected = last.report.as_ref().filter(|report| report.outcome == Outcome::Rejected);
+        let reply = rejected.and_then(|report| report.reply.as_deref());
+        (!self.has_done_step(last)).then(|| (last.step, reply.map(str::to_owned)))
     }
 }

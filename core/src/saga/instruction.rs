@@ -24,6 +24,10 @@ pub enum Instruction {
     AwaitReplay,
     /// Cancel it.
     Cancel,
+    /// Cancel it only if the store finds that it has had no attempt. Otherwise, refuse the abort.
+    Withdraw,
+    /// Report that the abort at the pivot is too late.
+    RefuseAbort,
     /// Discard it, so that nobody can replay it after the saga has compensated.
     Discard,
     /// Report its end.
@@ -50,6 +54,7 @@ impl Saga {
         };
 
         let is_only_message = self.is_only_message(now, retention);
+        let is_unsent = report.outcome == Outcome::NotSent;
         let is_certain = match report.outcome {
             // A pivot that is a dead letter can still be replayed.
             Outcome::NotSent if self.is_at_pivot() => is_only_message && status == Status::Cancelled,
@@ -66,7 +71,10 @@ impl Saga {
 
         let rolls_back =
             self.is_before_pivot() || (self.is_at_pivot() && report.outcome == Outcome::Rejected);
+        let is_untried = status == Status::Pending && is_unsent && is_only_message;
         match status {
+            _ if self.is_abort_pending && is_untried => Instruction::Withdraw,
+            _ if self.is_abort_pending && status.is_open() => Instruction::RefuseAbort,
             Status::Delivering if self.is_aborting() => Instruction::AwaitRelease,
             _ if status.is_open() && self.is_aborting() => Instruction::Cancel,
             _ if status.is_open() => Instruction::AwaitEnd,
@@ -83,12 +91,17 @@ impl Saga {
         self.cause.is_some() && self.is_before_pivot()
     }
 
+    /// Whether no earlier message can have done the current step, as far as the saga knows.
+    pub(super) fn is_first_move_of_step(&self) -> bool {
+        !self.was_restored && self.history.iter().all(|earlier| earlier.step != self.current.step)
+    }
+
     /// Whether the stored message is the only one for its step that can ever arrive. After the retention, a
     /// new leader may have stored it a second time. And a deposed leader may do so later, which is harmless
     /// only once the message has expired. The byte limit on history changes nothing here: it leaves a
     /// tombstone until the retention is over.
     fn is_only_message(&self, now: Timestamp, retention: Duration) -> bool {
-        if self.was_restored || self.history.iter().any(|earlier| earlier.step == self.current.step) {
+        if !self.is_first_move_of_step() {
             return false;
         }
 

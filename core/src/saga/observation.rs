@@ -9,12 +9,16 @@ use crate::message::{Attempt, Record, Status};
 use crate::topic::copies_of;
 
 /// The longest reply that a saga keeps, in bytes.
-const MAX_REPLY_BYTES: usize = 4 << 10;
+pub const MAX_REPLY_BYTES: usize = 4 << 10;
 /// The status with which a participant rejects a step for good.
 const REJECTION: u16 = 422;
 
 /// The error message of a saga's message whose target has become a topic.
 pub const TARGET_IS_TOPIC_ERROR: &str = "its participant was removed, and a topic has that name now";
+
+/// What a participant is told about a reply that is longer than [`MAX_REPLY_BYTES`].
+pub const LONG_REPLY_ERROR: &str =
+    "the reply has more than the 4096 bytes that a saga keeps, so later steps and the end message get null";
 
 /// What the store says about a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -56,8 +60,13 @@ impl Observation {
         };
 
         let has_reply = matches!(outcome, Outcome::Delivered | Outcome::Rejected);
-        let reply = last_sent.filter(|_| has_reply).and_then(reply_of);
-        Self { status, report: Report { outcome, reply, error: error_of(record) }, is_final_rejection }
+        let body = last_sent.filter(|_| has_reply).and_then(Attempt::reply_body);
+        let reply = body.as_ref().map(|body| body.get()).filter(|text| *text != r#""""#);
+
+        let is_too_long = reply.is_some_and(|text| text.len() > MAX_REPLY_BYTES);
+        let error = error_of(record).or_else(|| is_too_long.then(|| LONG_REPLY_ERROR.into()));
+        let reply = reply.filter(|_| !is_too_long).map(Arc::from);
+        Self { status, report: Report { outcome, reply, error }, is_final_rejection }
     }
 
     /// Takes into account that a failover can lose an attempt together with its claim, and that a restart
@@ -94,12 +103,6 @@ fn is_refusal(attempt: &Attempt) -> bool {
         && attempt
             .http_status
             .is_some_and(|status| refuses_content(status) || (ends_retries && status != 410))
-}
-
-fn reply_of(attempt: &Attempt) -> Option<Arc<str>> {
-    let body = attempt.reply_body()?;
-    let text = body.get();
-    (text.len() <= MAX_REPLY_BYTES && text != r#""""#).then(|| text.into())
 }
 
 fn error_of(record: &Record) -> Option<Arc<str>> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Definition, Step};
+use super::{Definition, Signal, Step, Wait};
 use crate::id::{MessageId, SagaId, ServiceName};
 use crate::message::{Extras, NewMessage, SagaExtras};
 use crate::origin::{SagaOrigin, SagaPhase};
@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 /// The state of a saga, as callers see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Status {
-    /// It sends actions.
+    /// It sends actions, or waits for a signal.
     Running,
     /// It sends compensations.
     Compensating,
@@ -47,7 +47,7 @@ impl Status {
 /// Whether a saga goes on by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Progress {
-    /// It waits for the end of its current message.
+    /// It waits for the end of its current message, or for a signal.
     Active,
     /// See [`Status::Stuck`].
     Stuck {
@@ -90,11 +90,11 @@ impl StuckReason {
 /// Why a saga compensates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Cause {
-    /// A participant has rejected an action.
+    /// A participant has rejected an action, or a signal a step.
     Rejected,
     /// An action could not be delivered.
     Failed,
-    /// Its time ran out.
+    /// Its time ran out, or that of a wait.
     Timeout,
     /// A caller has aborted it.
     Aborted,
@@ -146,7 +146,7 @@ pub struct Report {
     pub outcome: Outcome,
     /// JSON text of the response that has accepted or rejected it, unless that is empty or too long.
     pub reply: Option<Arc<str>>,
-    /// Why it was not delivered.
+    /// Why it was not delivered, or why its reply is not kept.
     pub error: Option<Arc<str>>,
 }
 
@@ -175,7 +175,7 @@ pub struct Resolution {
     pub note: Arc<str>,
 }
 
-/// One message of a saga: the action or the compensation of a step.
+/// The action or the compensation of a step. It is one message, unless the step only waits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Move {
     /// The index of the step.
@@ -188,6 +188,8 @@ pub struct Move {
     pub report: Option<Report>,
     /// What an operator has decided.
     pub resolution: Option<Resolution>,
+    /// The wait that has followed the action.
+    pub wait: Option<Wait>,
 }
 
 impl Move {
@@ -218,6 +220,12 @@ pub struct Saga {
     pub progress: Progress,
     /// Why it compensates. An abort sets this while the current action is still open.
     pub cause: Option<Cause>,
+    /// Whether an abort has reached it at its pivot, and the leader has yet to find out if that is too late.
+    pub is_abort_pending: bool,
+    /// The signals for its steps, in the order of their arrival.
+    pub signals: Vec<Signal>,
+    /// The time of the waits that have ended, which does not count towards its timeout.
+    pub waited: Duration,
     /// Whether it was open during a restore or a recovery. Any step may then be done or undone, whatever the
     /// moves say.
     pub was_restored: bool,
@@ -264,11 +272,32 @@ impl Saga {
         matches!(self.progress, Progress::Completed | Progress::Compensated).then_some(self.updated_at)
     }
 
-    /// When its time runs out; `None` unless the timeout applies to the current move.
+    /// When its time runs out; `None` unless the timeout applies to the current move. A wait has its own.
     #[must_use]
     pub fn expires_at(&self) -> Option<Timestamp> {
         let timeout = Duration::from_secs(self.definition.timeout_s.into());
-        (self.is_before_pivot() && !self.was_restored).then(|| self.created_at.plus(timeout))
+        let applies = self.is_before_pivot() && !self.was_restored && self.current.wait.is_none();
+        applies.then(|| self.created_at.plus(timeout).plus(self.waited))
+    }
+
+    /// Why it compensates as soon as its current action has ended: an abort, a signal that rejects, or its
+    /// timeout.
+    #[must_use]
+    pub fn interruption(&self, now: Timestamp) -> Option<Cause> {
+        let is_late = self.expires_at().is_some_and(|end| end <= now);
+        self.cause.filter(|_| self.is_before_pivot()).or_else(|| is_late.then_some(Cause::Timeout))
+    }
+
+    /// Whether it compensates, has done so, or may be about to.
+    #[must_use]
+    pub const fn is_rolling_back(&self) -> bool {
+        self.cause.is_some() || self.is_abort_pending
+    }
+
+    /// Whether it keeps its sender from starting another saga with its key.
+    #[must_use]
+    pub fn holds_key(&self) -> bool {
+        self.progress != Progress::Compensated
     }
 
     /// Whether the current move is an action before the pivot.
@@ -294,11 +323,20 @@ impl Saga {
         self.history.iter().chain([&self.current])
     }
 
+    /// Whether this move has done its step: the action has succeeded and the signal has come, as far as the
+    /// step has them.
+    #[must_use]
+    pub fn has_done_step(&self, action: &Move) -> bool {
+        let has_action = self.definition.steps.get(action.step).is_some_and(|step| step.action.is_some());
+        (action.is_done() || !has_action) && !self.lacks_signal(action.step)
+    }
+
     /// Whether it may still send a message to this service.
     #[must_use]
     pub fn needs(&self, service: &ServiceName) -> bool {
         let current = self.current.step;
         let may_send = |index: usize, step: &Step| match self.current.phase {
+            _ if step.action.is_none() => false,
             // An operator may start it again, or have all its steps compensated.
             _ if self.was_restored && current < self.definition.pivot() => true,
             SagaPhase::Compensation => index <= current && step.compensation.is_some(),
@@ -310,8 +348,7 @@ impl Saga {
         let mut steps = self.definition.steps.iter().enumerate();
         let awaits_end = self.definition.on_end.as_ref().is_some_and(|end| end.target == *service);
         self.ended_at().is_none()
-            && (awaits_end
-                || steps.any(|(index, step)| step.action.target == *service && may_send(index, step)))
+            && (awaits_end || steps.any(|(index, step)| step.target == *service && may_send(index, step)))
     }
 
     /// Whether this message must not be delivered, because a restore has stopped the saga at it, or the saga
@@ -328,19 +365,23 @@ impl Saga {
     #[must_use]
     pub fn bytes(&self) -> usize {
         let reports: usize = self.moves().filter_map(|one| one.report.as_ref()).map(Report::bytes).sum();
-        256 + 128 * self.definition.steps.len() + self.definition.bytes() + reports
+        let signals: usize = self.signals.iter().map(Signal::bytes).sum();
+        let key = self.definition.key.as_deref().map_or(0, str::len);
+        256 + 128 * self.definition.steps.len() + self.definition.bytes() + reports + signals + key
     }
 
-    /// The message of the current move, to be stored `now`. Every saga with a valid definition has one.
+    /// The message of the current move, to be stored `now`. `None` if its step has no action.
     #[must_use]
     pub fn message(&self, now: Timestamp, max_age: Duration) -> Option<NewMessage> {
         let step = self.step()?;
-        let template = match self.current.phase {
-            SagaPhase::Action => &step.action,
-            SagaPhase::Compensation => step.compensation.as_ref()?,
-        };
+        let template = step.template(self.current.phase)?;
         let origin = SagaOrigin { id: self.id, step: step.name.clone(), phase: self.current.phase };
-        let saga = Some(SagaExtras { origin, replies: self.replies() });
+        let saga = Some(SagaExtras {
+            origin,
+            replies: self.replies(),
+            signals: self.signal_values(),
+            waits: step.wait_s.is_some(),
+        });
         let extras = Extras { keep_reply: true, saga, ..Extras::default() };
         Some(NewMessage {
             expires_at: self.expires_at(),
@@ -354,16 +395,24 @@ impl Saga {
         format!("saga:{}", self.id)
     }
 
-    /// JSON text of the replies to the actions that are done. The names of steps hold nothing that JSON
-    /// escapes.
+    /// JSON text of the replies to the actions that are done.
     pub(super) fn replies(&self) -> String {
         let done = self.moves().filter(|one| one.phase == SagaPhase::Action && one.is_done());
-        // What an operator has done by hand has no reply, only an earlier rejection.
-        let by_step: BTreeMap<usize, &str> = done
-            .map(|one| (one.step, one.reply().filter(|_| one.resolution.is_none()).unwrap_or("null")))
-            .collect();
-        let entry =
-            |(index, step): (usize, &Step)| Some(format!(r#""{}":{}"#, step.name, by_step.get(&index)?));
+        let reports: BTreeMap<usize, Option<&Report>> =
+            done.map(|one| (one.step, one.report.as_ref())).collect();
+
+        self.by_step_name(|step| {
+            self.definition.steps.get(step)?.action.as_ref()?;
+            // What an operator has done by hand has no reply, only an earlier rejection.
+            let delivered = reports.get(&step)?.filter(|report| report.outcome == Outcome::Delivered);
+            Some(delivered.and_then(|report| report.reply.as_deref()).unwrap_or("null"))
+        })
+    }
+
+    /// JSON text of an object with the JSON texts that `value` gives for the indexes of the steps. The names
+    /// of steps hold nothing that JSON escapes.
+    pub(super) fn by_step_name<'a>(&self, value: impl Fn(usize) -> Option<&'a str>) -> String {
+        let entry = |(index, step): (usize, &Step)| Some(format!(r#""{}":{}"#, step.name, value(index)?));
         let entries: Vec<String> = self.definition.steps.iter().enumerate().filter_map(entry).collect();
         format!("{{{}}}", entries.join(","))
     }

@@ -3,24 +3,49 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::Saga;
-use crate::id::{SagaId, ServiceName};
+use crate::control::Formats;
+use crate::id::{MessageId, SagaId, ServiceName};
 use crate::limit::OwnerUsage;
 use crate::time::Timestamp;
 
-/// Most open sagas.
-pub const MAX_OPEN: usize = 10_000;
-/// No saga starts while the open ones would exceed this size.
-const MAX_OPEN_BYTES: usize = 64 << 20;
-/// The same for those that have ended, so that the state stays small while the archive is unavailable.
-const MAX_ENDED_BYTES: usize = 128 << 20;
 /// How long a saga stays at least after its end. A start that did not find its key in the archive must be
 /// applied in that time.
 pub const RETENTION: Duration = Duration::from_secs(60);
+
+/// How much a start may find in the control state. The command carries it, so that replicas with other
+/// settings decide alike.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    /// Most open sagas.
+    pub open: usize,
+    /// Most bytes of them together.
+    pub open_bytes: usize,
+}
+
+impl Limits {
+    /// Those of a start that carries none, as all do before [`Formats::V0_6`].
+    pub const FIXED: Self = Self { open: 10_000, open_bytes: 64 << 20 };
+    /// The default of the settings.
+    pub const DEFAULT: Self = Self { open: 200_000, open_bytes: 256 << 20 };
+
+    /// Those that apply in a cluster that writes these formats.
+    #[must_use]
+    pub fn within(self, formats: Formats) -> Self {
+        if formats >= Formats::V0_6 { self } else { Self::FIXED }
+    }
+
+    /// Most bytes of the sagas that have ended, so that the state stays bounded while the archive is
+    /// unavailable.
+    const fn ended_bytes(self) -> usize {
+        self.open_bytes.saturating_mul(2)
+    }
+}
 
 /// Sagas, with the number and the size of each owner's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,12 +56,19 @@ struct SizedMap {
 }
 
 impl SizedMap {
-    fn insert(&mut self, saga: Saga) {
+    fn insert(&mut self, saga: Arc<Saga>) {
         self.remove(saga.id);
 
         self.count.add(&saga.definition.owner, 1);
         self.bytes.add(&saga.definition.owner, saga.bytes());
-        self.by_id.insert(saga.id, Arc::new(saga));
+        self.by_id.insert(saga.id, saga);
+    }
+
+    fn changed_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Arc<Saga>> {
+        earlier.by_id.diff(&self.by_id).filter_map(|change| match change {
+            DiffItem::Add(_, saga) | DiffItem::Update { new: (_, saga), .. } => Some(saga),
+            DiffItem::Remove(..) => None,
+        })
     }
 
     fn remove(&mut self, id: SagaId) {
@@ -51,8 +83,14 @@ impl SizedMap {
 type ScopedKey = (Arc<str>, Arc<str>);
 
 fn scoped_key(saga: &Saga) -> Option<ScopedKey> {
-    let (key, _) = saga.definition.key.as_ref()?;
+    let (key, _) = saga.definition.idempotency_key.as_ref()?;
     Some((Arc::clone(&saga.definition.owner), Arc::clone(key)))
+}
+
+type KeyEntry = (Arc<str>, Timestamp, SagaId);
+
+fn key_entry(saga: &Saga) -> Option<KeyEntry> {
+    Some((Arc::clone(saga.definition.key.as_ref()?), saga.created_at, saga.id))
 }
 
 /// The sagas of a cluster.
@@ -60,7 +98,12 @@ fn scoped_key(saga: &Saga) -> Option<ScopedKey> {
 pub struct Sagas {
     open: SizedMap,
     ended: SizedMap,
-    by_key: OrdMap<ScopedKey, SagaId>,
+    by_idempotency_key: OrdMap<ScopedKey, SagaId>,
+    /// The sagas of each key, by the time of their start.
+    by_key: OrdSet<KeyEntry>,
+    by_message: OrdMap<MessageId, Arc<Saga>>,
+    /// The waiting sagas, by the end of their waits.
+    by_deadline: OrdSet<(Timestamp, SagaId)>,
 }
 
 impl Sagas {
@@ -72,8 +115,33 @@ impl Sagas {
 
     /// The one that `owner` started with this idempotency key.
     #[must_use]
-    pub fn get_by_key(&self, owner: &str, key: &str) -> Option<&Arc<Saga>> {
-        self.get(*self.by_key.get(&(owner.into(), key.into()))?)
+    pub fn get_by_idempotency_key(&self, owner: &str, key: &str) -> Option<&Arc<Saga>> {
+        self.get(*self.by_idempotency_key.get(&(owner.into(), key.into()))?)
+    }
+
+    /// Those of all senders that have this key, newest first.
+    pub fn with_key(&self, key: &str) -> impl Iterator<Item = &Arc<Saga>> {
+        let key = Arc::<str>::from(key);
+        let first = (Arc::clone(&key), Timestamp::EPOCH, SagaId(Uuid::nil()));
+        let last = (key, Timestamp::MAX, SagaId(Uuid::max()));
+        self.by_key.range(first..=last).rev().filter_map(|(_, _, id)| self.get(*id))
+    }
+
+    /// The newest one of this sender with this key. The archive may have a newer one only if this has ended.
+    #[must_use]
+    pub fn newest_with_key(&self, sender: &ServiceName, key: &str) -> Option<&Arc<Saga>> {
+        self.with_key(key).find(|saga| saga.definition.sender() == Some(sender))
+    }
+
+    /// The open ones that depend on a message, by its id. That leaves out those at a wait, which can be many.
+    #[must_use]
+    pub const fn by_message(&self) -> &OrdMap<MessageId, Arc<Saga>> {
+        &self.by_message
+    }
+
+    /// Those that wait for a signal, each with the end of its wait, the earliest first.
+    pub fn waiting(&self) -> impl ExactSizeIterator<Item = (Timestamp, SagaId)> {
+        self.by_deadline.iter().copied()
     }
 
     /// Those that have not ended, oldest first.
@@ -95,35 +163,40 @@ impl Sagas {
 
     /// Those that have started or changed since an earlier state. Cheap if they are few.
     pub fn changed_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Arc<Saga>> {
-        let changes = earlier.open().diff(self.open()).chain(earlier.ended().diff(self.ended()));
-        changes.filter_map(|change| match change {
-            DiffItem::Add(_, saga) | DiffItem::Update { new: (_, saga), .. } => Some(saga),
-            DiffItem::Remove(..) => None,
-        })
+        self.open.changed_since(&earlier.open).chain(self.ended_since(earlier))
+    }
+
+    /// The same for those that have ended.
+    pub fn ended_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Arc<Saga>> {
+        self.ended.changed_since(&earlier.ended)
     }
 
     /// What is limited, with its use and its limit.
     #[must_use]
-    pub const fn limits(&self) -> [(&'static str, &OwnerUsage, usize); 3] {
+    pub const fn usage(&self, limits: Limits) -> [(&'static str, &OwnerUsage, usize); 3] {
         [
-            ("open sagas", &self.open.count, MAX_OPEN),
-            ("bytes of open sagas", &self.open.bytes, MAX_OPEN_BYTES),
-            ("bytes of sagas that wait for the archive", &self.ended.bytes, MAX_ENDED_BYTES),
+            ("open sagas", &self.open.count, limits.open),
+            ("bytes of open sagas", &self.open.bytes, limits.open_bytes),
+            ("bytes of sagas that wait for the archive", &self.ended.bytes, limits.ended_bytes()),
         ]
     }
 
     /// See [`OwnerUsage::has_room`].
-    pub(crate) fn has_room_for(&self, saga: &Saga, owner: Option<&str>) -> bool {
-        self.open.count.has_room(MAX_OPEN, owner, 1)
-            && self.open.bytes.has_room(MAX_OPEN_BYTES, owner, saga.bytes())
-            && self.ended.bytes.has_room(MAX_ENDED_BYTES, owner, 0)
+    pub(crate) fn has_room_for(&self, saga: &Saga, owner: Option<&str>, limits: Limits) -> bool {
+        self.open.count.has_room(limits.open, owner, 1)
+            && self.open.bytes.has_room(limits.open_bytes, owner, saga.bytes())
+            && self.ended.bytes.has_room(limits.ended_bytes(), owner, 0)
     }
 
     /// Adds one, or replaces it by what it has become.
     pub(crate) fn put(&mut self, saga: Saga) {
-        if let Some(key) = scoped_key(&saga).filter(|_| self.get(saga.id).is_none()) {
-            self.by_key.insert(key, saga.id);
+        let saga = Arc::new(saga);
+        match self.get(saga.id).cloned() {
+            Some(old) => self.unindex(&old),
+            None => self.by_idempotency_key.extend(scoped_key(&saga).map(|key| (key, saga.id))),
         }
+        self.index(&saga);
+
         if saga.ended_at().is_some() {
             self.open.remove(saga.id);
             self.ended.insert(saga);
@@ -132,21 +205,51 @@ impl Sagas {
         }
     }
 
+    fn index(&mut self, saga: &Arc<Saga>) {
+        self.by_key.extend(key_entry(saga));
+        self.by_deadline.extend(saga.waits_until().map(|end| (end, saga.id)));
+        if saga.ended_at().is_none() && saga.current.wait.is_none() {
+            self.by_message.insert(saga.current.message, Arc::clone(saga));
+        }
+    }
+
+    fn unindex(&mut self, saga: &Saga) {
+        if let Some(entry) = key_entry(saga) {
+            self.by_key.remove(&entry);
+        }
+        if let Some(end) = saga.waits_until() {
+            self.by_deadline.remove(&(end, saga.id));
+        } else if self.open().contains_key(&saga.id) {
+            self.by_message.remove(&saga.current.message);
+        }
+    }
+
     /// Forgets one that ended long enough ago. Returns whether it did.
     pub(crate) fn evict(&mut self, id: SagaId, now: Timestamp) -> bool {
-        let Some(saga) = self.ended().get(&id).filter(|saga| saga.updated_at.plus(RETENTION) <= now) else {
-            return false;
-        };
-        if let Some(key) = scoped_key(saga) {
-            self.by_key.remove(&key);
+        let old = self.ended().get(&id).filter(|saga| saga.updated_at.plus(RETENTION) <= now);
+        let Some(saga) = old.cloned() else { return false };
+
+        if let Some(key) = scoped_key(&saga) {
+            self.by_idempotency_key.remove(&key);
         }
+        self.unindex(&saga);
         self.ended.remove(id);
         true
     }
 
     /// Applies [`Saga::mark_restored`] to all that are open.
     pub(crate) fn mark_restored(&mut self, now: Timestamp) {
-        for saga in self.open().clone().values() {
+        self.stop(self.open().clone().values(), now);
+    }
+
+    /// The same after the database has lost writes. A waiting saga goes on: the control state is intact, and
+    /// has all that it depends on.
+    pub(crate) fn mark_rewound(&mut self, now: Timestamp) {
+        self.stop(self.by_message.clone().values(), now);
+    }
+
+    fn stop<'a>(&mut self, sagas: impl Iterator<Item = &'a Arc<Saga>>, now: Timestamp) {
+        for saga in sagas {
             let mut saga = Saga::clone(saga);
             saga.mark_restored(now);
             self.put(saga);

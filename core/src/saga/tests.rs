@@ -19,17 +19,21 @@ const DAY: Duration = Duration::from_secs(86_400);
 const TIMEOUT: TargetResponse = TargetResponse::Failed(TransportError::Timeout);
 const NO_CONNECTION: TargetResponse = TargetResponse::Failed(TransportError::Connect);
 
-/// One step for each letter: `c` has a compensation, `p` is the pivot, `-` is neither, and `!` is both.
+/// One step for each letter: `c` has a compensation, `p` is the pivot, `-` is neither, and `!` is both. `w`
+/// is like `c` but also waits for an hour, and `a` only waits.
 pub(crate) fn definition(shape: &str) -> Definition {
     let template = |kind| Template::new("shop".parse().unwrap(), "stock".parse().unwrap(), kind, "{}");
     let step = |(index, letter)| Step {
         name: format!("s{index}").parse().unwrap(),
-        action: template("do"),
-        compensation: matches!(letter, 'c' | '!').then(|| template("undo")),
+        target: if letter == 'a' { "shop" } else { "stock" }.parse().unwrap(),
+        action: (letter != 'a').then(|| template("do")),
+        compensation: matches!(letter, 'c' | '!' | 'w').then(|| template("undo")),
+        wait_s: matches!(letter, 'w' | 'a').then_some(3_600),
         is_pivot: matches!(letter, 'p' | '!'),
     };
     Definition {
         owner: "shop".into(),
+        idempotency_key: None,
         key: None,
         timeout_s: 300,
         steps: shape.chars().enumerate().map(step).collect(),
@@ -199,7 +203,7 @@ fn after_a_retry_or_a_restore_only_a_422_proves_that_the_pivot_has_not_happened(
 fn a_saga_needs_the_services_of_later_actions_and_of_compensations_that_can_still_come() {
     let needed = |mut saga: Saga| {
         for step in &mut Arc::make_mut(&mut saga.definition).steps {
-            step.action.target = step.name.as_str().parse().unwrap();
+            step.target = step.name.as_str().parse().unwrap();
         }
         (0..5).filter(|index| saga.needs(&format!("s{index}").parse().unwrap())).collect::<Vec<_>>()
     };

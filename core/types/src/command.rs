@@ -97,6 +97,9 @@ commands! {
     sagas_list(status) = "sagas list --status={}";
     sagas_get(id) = "sagas get {}";
     sagas_retry(id) = "sagas retry {}";
+    sagas_signal(id, step) = "sagas signal {} --step={}";
+    sagas_reject(id, step, reason) = "sagas signal {} --step={} --reject={}";
+    sagas_retry_waiting() = "sagas retry --waiting";
     sagas_abort(id) = "sagas abort {}";
     sagas_resolve(id, step, outcome, note) = "sagas resolve {} --step={} --outcome={} --note={}";
 

@@ -97,7 +97,7 @@ enums! {
         ServiceResume = "service_resume", Instance = "instance", CircuitBreaker = "circuit_breaker",
         RetryAfter = "retry_after", HubFault = "hub_fault", Schedule = "schedule", Retry = "retry",
         Turn = "turn", Replay = "replay", Ack = "ack", Consumer = "consumer", OrderingKey = "ordering_key",
-        FanOut = "fan_out", Backfill = "backfill", Operator = "operator",
+        FanOut = "fan_out", Backfill = "backfill", Operator = "operator", Signal = "signal",
     }
 
     /// The limit that keeps due messages of a service waiting.

@@ -59,6 +59,14 @@ pub struct SagaContext {
     /// KiB.
     #[cfg_attr(feature = "openapi", schema(value_type = Object))]
     pub replies: Box<RawValue>,
+    /// The values of the signals so far, by step. Only in a saga of which a step waits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]
+    pub signals: Option<Box<RawValue>>,
+    /// Whether this step waits for a signal. Its compensation must then keep a late signal from taking effect.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub waits: bool,
 }
 
 /// The run of a schedule that has sent a message.

@@ -135,12 +135,17 @@ impl Delivery<'_> {
         if let Some((topic, publication)) = self.message.publication() {
             let _ = write!(body, r#","topic":"{topic}","publication_id":"{publication}""#);
         }
-        if let Some(SagaExtras { origin: SagaOrigin { id, step, phase }, replies }) = self.message.saga() {
+        if let Some(SagaExtras { origin, replies, signals, waits }) = self.message.saga() {
+            let SagaOrigin { id, step, phase } = origin;
             let phase = phase.as_str();
             let _ = write!(
                 body,
-                r#","saga":{{"id":"{id}","step":"{step}","phase":"{phase}","replies":{replies}}}"#
+                r#","saga":{{"id":"{id}","step":"{step}","phase":"{phase}","replies":{replies}"#
             );
+            if let Some(signals) = signals {
+                let _ = write!(body, r#","signals":{signals}"#);
+            }
+            body.push_str(if *waits { r#","waits":true}"# } else { "}" });
         }
         if let Some(ScheduleOrigin { name, scheduled_at }) = self.message.schedule() {
             let _ = write!(body, r#","schedule":{{"name":"{name}","scheduled_at":"{scheduled_at}"}}"#);

@@ -21,7 +21,7 @@ use super::text::Charset;
 use super::{key_locks, promoter, row};
 
 /// Counts every attempt that the target may have seen, whether or not it answered.
-pub(super) const LOCK_DELIVERY: &str = "SELECT d.status, d.retry_count, d.may_have_arrived OR EXISTS (SELECT FROM attempts a \
+pub(super) const LOCK_DELIVERY: &str = "SELECT d.status, d.attempt, d.retry_count, d.may_have_arrived OR EXISTS (SELECT FROM attempts a \
       WHERE a.id = $1 AND a.outcome NOT IN ('not_sent', 'hub_fault')) AS may_have_arrived, \
      d.owner IS NOT NULL AND d.lease_end <= hub_now() AS lease_expired \
      FROM deliveries d WHERE d.id = $1 FOR UPDATE";
@@ -91,6 +91,7 @@ type Statement<'q> = Query<'q, sqlx::Postgres, PgArguments>;
 #[derive(Clone, Copy)]
 enum Command<'a> {
     Cancel,
+    CancelUntried,
     Replay,
     Discard,
     AckDeadLetter(&'a Ack),
@@ -120,6 +121,7 @@ struct LockedMessage {
 
 struct LockedDelivery {
     status: Status,
+    was_claimed: bool,
     retried: bool,
     may_have_arrived: bool,
     lease_expired: bool,
@@ -131,12 +133,16 @@ pub(super) async fn cancel(
     id: MessageId,
     deadline: Instant,
 ) -> Result<CancelOutcome, StoreError> {
-    Ok(match execute(inner, Command::Cancel, id, deadline).await? {
-        CommandOutcome::Cancelled { may_have_arrived } => CancelOutcome::Cancelled { may_have_arrived },
-        CommandOutcome::Conflict(status) | CommandOutcome::Moved(status) => CancelOutcome::Conflict(status),
-        CommandOutcome::Expired => CancelOutcome::Conflict(Status::Expired),
-        CommandOutcome::NotFound => CancelOutcome::NotFound,
-    })
+    execute(inner, Command::Cancel, id, deadline).await.map(cancel_outcome)
+}
+
+/// Cancels a message that was never claimed.
+pub(super) async fn cancel_untried(
+    inner: &Inner,
+    id: MessageId,
+    deadline: Instant,
+) -> Result<CancelOutcome, StoreError> {
+    execute(inner, Command::CancelUntried, id, deadline).await.map(cancel_outcome)
 }
 
 /// Sends a dead letter again.
@@ -191,6 +197,15 @@ pub(super) async fn replace(
         .await?;
     key_locks::unlock(connection, dead, Some(successor), shard, deadline).await?;
     Ok(true)
+}
+
+const fn cancel_outcome(outcome: CommandOutcome) -> CancelOutcome {
+    match outcome {
+        CommandOutcome::Cancelled { may_have_arrived } => CancelOutcome::Cancelled { may_have_arrived },
+        CommandOutcome::Conflict(status) | CommandOutcome::Moved(status) => CancelOutcome::Conflict(status),
+        CommandOutcome::Expired => CancelOutcome::Conflict(Status::Expired),
+        CommandOutcome::NotFound => CancelOutcome::NotFound,
+    }
 }
 
 const fn dead_letter_outcome(done: CommandOutcome) -> DeadLetterOutcome {
@@ -289,6 +304,7 @@ async fn lock_rows(
     let read_open = |row: &PgRow| {
         Ok::<_, PgError>(LockedDelivery {
             status: row::status(row, "status")?,
+            was_claimed: row::get::<i32>(row, "attempt")? > 0,
             retried: row::get::<i32>(row, "retry_count")? > 0,
             may_have_arrived: row::get(row, "may_have_arrived")?,
             lease_expired: row::get(row, "lease_expired")?,
@@ -320,7 +336,12 @@ async fn apply(
     let repeated = rows.last_request == Some(request.0);
     let status = rows.open.as_ref().map_or(rows.status, |open| open.status);
     match command {
-        Command::Cancel => cancel_rows(connection, rows, repeated, names, deadline).await,
+        Command::CancelUntried if rows.open.as_ref().is_some_and(|open| open.was_claimed) => {
+            Ok(CommandOutcome::Conflict(status))
+        }
+        Command::Cancel | Command::CancelUntried => {
+            cancel_rows(connection, rows, repeated, names, deadline).await
+        }
         Command::Replay | Command::Discard | Command::AckDeadLetter(_) if repeated => {
             Ok(CommandOutcome::Moved(status))
         }

@@ -89,6 +89,23 @@ impl Store {
     }
 }
 
+impl Store {
+    /// A failover may have lost the record of an attempt.
+    async fn allow_for_lost_writes(
+        &self,
+        outcome: CancelOutcome,
+        id: MessageId,
+        deadline: Instant,
+    ) -> CancelOutcome {
+        match outcome {
+            CancelOutcome::Cancelled { may_have_arrived: false } => {
+                CancelOutcome::Cancelled { may_have_arrived: self.may_lack_writes(id, deadline).await }
+            }
+            outcome => outcome,
+        }
+    }
+}
+
 #[async_trait]
 impl MessageStore for Store {
     async fn accept(
@@ -148,12 +165,13 @@ impl MessageStore for Store {
     }
 
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
-        Ok(match commands::cancel(&self.inner, id, deadline).await? {
-            CancelOutcome::Cancelled { may_have_arrived: false } => {
-                CancelOutcome::Cancelled { may_have_arrived: self.may_lack_writes(id, deadline).await }
-            }
-            outcome => outcome,
-        })
+        let outcome = commands::cancel(&self.inner, id, deadline).await?;
+        Ok(self.allow_for_lost_writes(outcome, id, deadline).await)
+    }
+
+    async fn cancel_untried(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
+        let outcome = commands::cancel_untried(&self.inner, id, deadline).await?;
+        Ok(self.allow_for_lost_writes(outcome, id, deadline).await)
     }
 
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {

@@ -61,6 +61,8 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
             saga: "pay".parse().ok().map(|step| SagaExtras {
                 origin: SagaOrigin { id: SagaId(id.0), step, phase: SagaPhase::Compensation },
                 replies: "{\"a\": \"\\u0000 \u{c4}\", \"n\": 1.50e2}".to_owned(),
+                signals: Some("{\"pay\": \"\\u0000\"}".to_owned()),
+                waits: true,
             }),
             schedule: "nightly"
                 .parse()

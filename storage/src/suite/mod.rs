@@ -224,6 +224,7 @@ pub fn cases() -> Vec<Case> {
         fairness::scheduled_messages_have_their_own_limit_and_are_not_due,
         fairness::lists_filter_by_tenant,
         operator::cancels_what_waits,
+        operator::cancels_untried_only_before_the_first_claim,
         operator::cancels_with_doubt,
         operator::replays_a_dead_letter,
         operator::discards_a_dead_letter,

@@ -72,6 +72,23 @@ pub(super) async fn cancels_what_waits(harness: &Harness) -> CaseResult {
     Ok(())
 }
 
+pub(super) async fn cancels_untried_only_before_the_first_claim(harness: &Harness) -> CaseResult {
+    let cancel = async |id| harness.store.cancel_untried(id, harness.deadline()).await;
+
+    let untried = harness.send_one("one").await?;
+    ensure_eq!(cancel(untried).await?, CANCELLED_UNSENT, "one without an attempt");
+    ensure!(harness.claim("one", 1).await?.is_empty(), "claimed after the cancel");
+
+    harness.advance(Duration::from_secs(1)).await?;
+    let tried = harness.send_one("two").await?;
+    let claimed = harness.claim_one("two").await?;
+    ensure_eq!(cancel(tried).await?, CancelOutcome::Conflict(Status::Delivering), "a claimed one");
+    ensure!(harness.fail(&claimed, AttemptOutcome::Failed).await?, "a retry");
+    ensure_eq!(cancel(tried).await?, CancelOutcome::Conflict(Status::Retrying), "one after its attempt");
+    ensure_eq!(harness.claim_one("two").await?.message.id, tried, "it is still delivered");
+    Ok(())
+}
+
 pub(super) async fn cancels_with_doubt(harness: &Harness) -> CaseResult {
     let unanswered = harness.send_one("one").await?;
     let claimed = harness.claim_one("one").await?;

@@ -232,6 +232,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("insert", Command::Insert(first)),
         ("insert_v2", Command::Insert(insert)),
         ("cancel", Command::Cancel(id(1))),
+        ("cancel_untried", Command::CancelUntried(id(1))),
         ("replay", Command::Replay(id(2))),
         ("discard", Command::Discard(id(3))),
         ("claim", Command::Claim(claim.clone())),

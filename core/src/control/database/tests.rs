@@ -58,7 +58,7 @@ fn a_message_from_before_a_rewind_a_restore_or_a_recovery_may_have_lost_writes()
 fn start_saga(machine: &mut Machine, number: u128) -> (SagaId, MessageId) {
     let id = SagaId(Uuid::from_u128(number));
     let definition = Arc::new(saga::tests::definition("c"));
-    apply_checked(machine, Command::Saga(SagaCommand::Start { id, definition }));
+    apply_checked(machine, Command::Saga(SagaCommand::Start { id, definition, limits: saga::Limits::FIXED }));
     (id, machine.state.sagas.get(id).unwrap().current.message)
 }
 

@@ -7,16 +7,21 @@ use crate::control::test_log::{apply_checked, restore, upgraded};
 use crate::control::{Command, Machine, Reply};
 use crate::message::{Fingerprint, derived_id};
 use crate::saga::tests::definition;
-use crate::saga::{MAX_OPEN, Outcome, RETENTION, Sagas, Status, StuckReason};
+use crate::saga::{Outcome, RETENTION, Sagas, Status, StuckReason};
 
 fn id(number: u128) -> SagaId {
     SagaId(Uuid::from_u128(number))
 }
 
 fn start_with_key(machine: &mut Machine, number: u128, key: &str, body: u8) -> Reply {
-    let definition =
-        Arc::new(Definition { key: Some((key.into(), Fingerprint([body; 16]))), ..definition("c") });
-    apply_checked(machine, Command::Saga(SagaCommand::Start { id: id(number), definition }))
+    let definition = Arc::new(Definition {
+        idempotency_key: Some((key.into(), Fingerprint([body; 16]))),
+        ..definition("c")
+    });
+    apply_checked(
+        machine,
+        Command::Saga(SagaCommand::Start { id: id(number), definition, limits: Limits::FIXED }),
+    )
 }
 
 fn complete(machine: &mut Machine, id: SagaId) -> Reply {
@@ -53,17 +58,21 @@ fn a_key_names_its_saga_until_that_is_forgotten_a_minute_after_its_end() {
 
 #[test]
 fn open_sagas_are_limited_by_number_and_size_with_room_for_light_owners() {
-    for (content, expected) in [(2, MAX_OPEN), (60_000, 1_111)] {
+    for (content, expected) in [(2, Limits::FIXED.open), (60_000, 1_111)] {
         let mut definition = definition("c");
-        definition.steps[0].action.content = "1".repeat(content).into();
+        definition.steps[0].action.as_mut().unwrap().content = "1".repeat(content).into();
         let definition = Arc::new(definition);
         let state = &mut upgraded().state;
-        let refusal = (0..20_000).find_map(|number| start(state, id(number), &definition).err());
+        let refusal =
+            (0..20_000).find_map(|number| start(state, id(number), &definition, Limits::FIXED).err());
         assert_eq!((refusal, state.sagas.open().len()), (Some(Refused::TooMany.into()), expected));
 
         let light = Arc::new(Definition { owner: "light".into(), ..Definition::clone(&definition) });
-        assert!(start(&mut State { formats: Formats::V0_3, ..state.clone() }, id(20_000), &light).is_err());
-        assert!(start(state, id(20_000), &light).is_ok());
+        assert!(
+            start(&mut State { formats: Formats::V0_3, ..state.clone() }, id(20_000), &light, Limits::FIXED)
+                .is_err()
+        );
+        assert!(start(state, id(20_000), &light, Limits::FIXED).is_ok());
     }
 }
 

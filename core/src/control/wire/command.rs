@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::access::AccessCommandV1;
 use super::database::DatabaseCommandV1;
 use super::frozen::frozen;
-use super::saga::{self, SagaCommandV1};
+use super::saga;
 use super::schedule::{self, ScheduleCommandV1};
 use super::shared::HealthV1;
 use super::{
@@ -203,7 +203,7 @@ fn decode_newer(envelope: &Envelope) -> Result<Option<Command>, CodecError> {
         (KIND_REGISTER, service_update::VERSION) => {
             Some(Command::UpdateService(Box::new(service_update::decode(body)?)))
         }
-        (KIND_SAGA, 2) => Some(Command::Saga(saga::decode_start_v2(body)?)),
+        (KIND_SAGA, _) => saga::decode(envelope)?.map(Command::Saga),
         (KIND_JOB_PROGRESS, 2) => Some(Command::Job(job::decode_progress_v2(body)?)),
         _ => match registration::decode(envelope)? {
             Some(registration) => Some(Command::Register(Box::new(registration))),
@@ -450,7 +450,6 @@ impl codec::Command for Command {
                 decode_body::<()>(body)?;
                 Self::RaiseFromV0_1
             }
-            KIND_SAGA => Self::Saga(decode_body::<SagaCommandV1>(body)?.into()),
             KIND_SCHEDULE => Self::Schedule(decode_body::<ScheduleCommandV1>(body)?.into()),
             KIND_DATABASE => Self::Database(decode_body::<DatabaseCommandV1>(body)?.into()),
             KIND_ACCESS => Self::Access(decode_body::<AccessCommandV1>(body)?.into()),

@@ -16,6 +16,7 @@ mod record;
 mod registration;
 mod reply;
 mod saga;
+mod saga_tagged;
 mod schedule;
 mod service;
 mod service_update;
@@ -30,6 +31,7 @@ mod transaction_command;
 
 pub use saga::saga_from_bytes;
 pub(super) use saga::saga_to_bytes;
+pub(super) use saga_tagged::{late_signal_from_bytes, late_signal_to_bytes};
 pub(super) use snapshot::{decode_snapshot, encode_snapshot};
 pub use transaction::{transaction_from_bytes, transaction_to_bytes};
 
@@ -85,6 +87,7 @@ pub(super) const KIND_RAISE_FROM_V0_1: Kind = 59;
 pub(super) const KIND_REPLY: Kind = 60;
 pub(super) const KIND_REPLY_TRANSACTION: Kind = 61;
 pub(super) const KIND_REPLY_SERVICE: Kind = 62;
+pub(super) const KIND_REPLY_SAGA: Kind = 63;
 pub(super) const KIND_SNAPSHOT_KEPT_SETTINGS: Kind = 69;
 pub(super) const KIND_SNAPSHOT_REPLACED_TOPICS: Kind = 70;
 pub(super) const KIND_SNAPSHOT_DISABLED_SCHEDULES: Kind = 71;

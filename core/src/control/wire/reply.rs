@@ -10,14 +10,15 @@ use super::breaker::RefusedV1;
 use super::job::JobV1;
 use super::owned_service::{ServiceReplyV1, ServiceV9};
 use super::record::RecordV1;
-use super::saga::{SagaRefusedV1, SagaV1, SagaV3};
+use super::saga::{SagaRefusedV1, SagaShape, SagaV1, SagaV3};
+use super::saga_tagged::SagaV4;
 use super::schedule::{ScheduleRefusedV1, ScheduleV1};
 use super::service::{
     ServiceV1, ServiceV2, ServiceV3, ServiceV4, ServiceV5, ServiceV6, ServiceV7, ServiceV8,
 };
 use super::shared::{DeliveryModeV1, HealthCheckV2};
 use super::transaction::{TransactionRefusedV1, TransactionV1, TransactionV2};
-use super::{KIND_REPLY, KIND_REPLY_SERVICE, KIND_REPLY_TRANSACTION, tagged};
+use super::{KIND_REPLY, KIND_REPLY_SAGA, KIND_REPLY_SERVICE, KIND_REPLY_TRANSACTION, tagged};
 use crate::codec::{self, CodecError, Envelope, decode_body};
 use crate::control::{Refusal, Reply};
 use crate::id::{MessageId, NodeId, RequestId};
@@ -156,31 +157,38 @@ fn service(service: &Service, created: bool, secret: Option<Arc<str>>) -> ReplyV
     ReplyV1::Service { service: Box::new(service.into()), created, secret }
 }
 
-impl From<&Reply> for ReplyV1 {
-    fn from(reply: &Reply) -> Self {
-        match reply {
-            Reply::Done => Self::Done,
-            Reply::Cluster(cluster) => Self::Cluster(*cluster),
-            Reply::Admitted(node) => Self::Admitted(*node),
-            Reply::Service { service: shown, created, secret } => service(shown, *created, secret.clone()),
-            Reply::Changed(count) => Self::Changed(*count),
-            Reply::Refused(refusal) => Self::Refused(refusal.into()),
-            Reply::Skipped => Self::Skipped,
-            Reply::Breaker(record) => Self::Breaker(Box::new(RecordV1::from(&**record))),
-            Reply::Transaction(transaction) => {
-                Self::Transaction(Box::new(TransactionV1::from(&**transaction)))
-            }
-            Reply::Job(job) => Self::Job(Box::new((**job).clone().into())),
-            Reply::Saga(saga) if let Some(third) = SagaV3::if_needed(saga) => {
-                Self::SagaWithEnd(Box::new(third))
-            }
-            Reply::Saga(saga) => Self::Saga(Box::new((**saga).clone().into())),
-            Reply::Schedule { schedule, created } => {
-                Self::Schedule { schedule: Box::new((**schedule).clone().into()), created: *created }
-            }
-            Reply::Fired(message) => Self::Fired(*message),
+/// The reply in the oldest shape that holds it.
+fn envelope(reply: &Reply) -> Envelope {
+    let first = match reply {
+        Reply::Done => ReplyV1::Done,
+        Reply::Cluster(cluster) => ReplyV1::Cluster(*cluster),
+        Reply::Admitted(node) => ReplyV1::Admitted(*node),
+        Reply::Service { service, created, secret } if let Some(service) = ServiceV9::if_needed(service) => {
+            let body =
+                ServiceReplyV1 { service, created: *created, secret: secret.as_deref().map(str::to_owned) };
+            return tagged::envelope(KIND_REPLY_SERVICE, 1, &body);
         }
-    }
+        Reply::Service { service: shown, created, secret } => service(shown, *created, secret.clone()),
+        Reply::Changed(count) => ReplyV1::Changed(*count),
+        Reply::Refused(refusal) => ReplyV1::Refused(refusal.into()),
+        Reply::Skipped => ReplyV1::Skipped,
+        Reply::Breaker(record) => ReplyV1::Breaker(Box::new(RecordV1::from(&**record))),
+        Reply::Transaction(shown) if let Some(second) = TransactionV2::if_needed(shown) => {
+            return Envelope::required(KIND_REPLY_TRANSACTION, 1, &second);
+        }
+        Reply::Transaction(shown) => ReplyV1::Transaction(Box::new(TransactionV1::from(&**shown))),
+        Reply::Job(job) => ReplyV1::Job(Box::new((**job).clone().into())),
+        Reply::Saga(saga) => match SagaShape::of(saga) {
+            SagaShape::V1(first) => ReplyV1::Saga(Box::new(first)),
+            SagaShape::V3(third) => ReplyV1::SagaWithEnd(Box::new(third)),
+            SagaShape::Tagged => return tagged::envelope(KIND_REPLY_SAGA, 1, &SagaV4::from(&**saga)),
+        },
+        Reply::Schedule { schedule, created } => {
+            ReplyV1::Schedule { schedule: Box::new((**schedule).clone().into()), created: *created }
+        }
+        Reply::Fired(message) => ReplyV1::Fired(*message),
+    };
+    Envelope::required(KIND_REPLY, 1, &first)
 }
 
 impl From<ReplyV1> for Reply {
@@ -231,24 +239,8 @@ impl From<ReplyV1> for Reply {
 
 impl codec::Reply for Reply {
     fn encode(&self) -> Vec<u8> {
-        let envelope = match self {
-            Self::Transaction(shown) if let Some(second) = TransactionV2::if_needed(shown) => {
-                Envelope::required(KIND_REPLY_TRANSACTION, 1, &second)
-            }
-            Self::Service { service, created, secret }
-                if let Some(service) = ServiceV9::if_needed(service) =>
-            {
-                let secret = secret.as_deref().map(str::to_owned);
-                tagged::envelope(
-                    KIND_REPLY_SERVICE,
-                    1,
-                    &ServiceReplyV1 { service, created: *created, secret },
-                )
-            }
-            _ => Envelope::required(KIND_REPLY, 1, &ReplyV1::from(self)),
-        };
         let mut out = BytesMut::new();
-        envelope.write(RequestId(Uuid::nil()), &mut out);
+        envelope(self).write(RequestId(Uuid::nil()), &mut out);
         out.to_vec()
     }
 
@@ -270,6 +262,9 @@ impl codec::Reply for Reply {
                     created,
                     secret: secret.map(Into::into),
                 })
+            }
+            (KIND_REPLY_SAGA, 1) => {
+                Ok(Self::Saga(Arc::new(tagged::decode::<SagaV4>(&envelope.body)?.try_into()?)))
             }
             (kind, version) => Err(CodecError::Unknown { kind, version }),
         }

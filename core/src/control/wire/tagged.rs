@@ -34,3 +34,31 @@ pub(super) fn narrow<T: TryFrom<u32, Error: Display>>(number: u32) -> Result<T, 
 pub(super) fn malformed(error: impl Display) -> CodecError {
     CodecError::Body(error.to_string())
 }
+
+/// Defines the stored numbers of an enum without fields, and the conversions between the two.
+macro_rules! enumeration {
+    ($stored:ident of $own:ident { $($variant:ident = $number:literal),* $(,)? }) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+        enum $stored {
+            $($variant = $number,)*
+        }
+
+        impl From<$own> for $stored {
+            fn from(own: $own) -> Self {
+                match own {
+                    $($own::$variant => Self::$variant,)*
+                }
+            }
+        }
+
+        impl From<$stored> for $own {
+            fn from(stored: $stored) -> Self {
+                match stored {
+                    $($stored::$variant => Self::$variant,)*
+                }
+            }
+        }
+    };
+}
+
+pub(super) use enumeration;

@@ -1,9 +1,12 @@
-//! Frozen shape of the messages in sagas and schedules.
+//! Frozen shapes of the messages in sagas and schedules.
 
 use std::sync::Arc;
 
+use prost::Message;
 use serde::{Deserialize, Serialize};
 
+use super::tagged::{malformed, narrow, parse};
+use crate::codec::CodecError;
 use crate::id::ServiceName;
 use crate::message::{Priority, Template};
 
@@ -101,5 +104,74 @@ impl From<TemplateV1> for Template {
             keep_reply,
             tenant,
         }
+    }
+}
+
+/// With [tagged fields](super::tagged).
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct TemplateV2 {
+    #[prost(string, tag = "1")]
+    sender: String,
+    #[prost(string, tag = "2")]
+    target: String,
+    #[prost(string, tag = "3")]
+    message_type: String,
+    #[prost(string, tag = "4")]
+    content: String,
+    #[prost(string, optional, tag = "5")]
+    metadata: Option<String>,
+    #[prost(string, optional, tag = "6")]
+    correlation_id: Option<String>,
+    #[prost(uint32, tag = "7")]
+    priority: u32,
+    #[prost(uint32, optional, tag = "8")]
+    max_retries: Option<u32>,
+    #[prost(string, optional, tag = "9")]
+    ordering_key: Option<String>,
+    #[prost(uint64, optional, tag = "10")]
+    ttl_s: Option<u64>,
+    #[prost(bool, tag = "11")]
+    keep_reply: bool,
+    #[prost(string, optional, tag = "12")]
+    tenant: Option<String>,
+}
+
+impl From<&Template> for TemplateV2 {
+    fn from(template: &Template) -> Self {
+        Self {
+            sender: template.sender.to_string(),
+            target: template.target.to_string(),
+            message_type: String::from(&*template.message_type),
+            content: String::from(&*template.content),
+            metadata: template.metadata.as_deref().map(str::to_owned),
+            correlation_id: template.correlation_id.as_deref().map(str::to_owned),
+            priority: template.priority.get().into(),
+            max_retries: template.max_retries.map(Into::into),
+            ordering_key: template.ordering_key.as_deref().map(str::to_owned),
+            ttl_s: template.ttl_s,
+            keep_reply: template.keep_reply,
+            tenant: template.tenant.as_deref().map(str::to_owned),
+        }
+    }
+}
+
+impl TryFrom<TemplateV2> for Template {
+    type Error = CodecError;
+
+    fn try_from(stored: TemplateV2) -> Result<Self, CodecError> {
+        Ok(Self {
+            sender: parse(stored.sender)?,
+            target: parse(stored.target)?,
+            message_type: stored.message_type.into(),
+            content: stored.content.into(),
+            metadata: stored.metadata.map(Into::into),
+            correlation_id: stored.correlation_id.map(Into::into),
+            priority: Priority::new(narrow(stored.priority)?).ok_or_else(|| malformed("no such priority"))?,
+            max_retries: stored.max_retries.map(narrow).transpose()?,
+            ordering_key: stored.ordering_key.map(Into::into),
+            ttl_s: stored.ttl_s,
+            keep_reply: stored.keep_reply,
+            tenant: stored.tenant.map(Into::into),
+        })
     }
 }

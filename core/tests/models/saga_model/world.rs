@@ -142,13 +142,13 @@ impl World {
     pub(super) fn new(steps: usize, pivot: Option<usize>, retention: Duration, faults: u8, bug: Bug) -> Self {
         let template = Template::new("a".parse().unwrap(), "b".parse().unwrap(), "t", "1");
         let step = |index| Step {
-            name: format!("s{index}").parse().unwrap(),
-            action: template.clone(),
             compensation: pivot.is_none_or(|pivot| index < pivot).then(|| template.clone()),
             is_pivot: pivot == Some(index),
+            ..Step::new(format!("s{index}").parse().unwrap(), template.clone())
         };
         let definition = Definition {
             owner: "a".into(),
+            idempotency_key: None,
             key: None,
             timeout_s: 60,
             steps: (0..steps).map(step).collect(),

@@ -15,6 +15,7 @@ mod setting_owners;
 mod strict;
 mod topics;
 mod transaction;
+mod waiting_sagas;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -505,6 +506,7 @@ fn commands_of_every_release_are_read() {
         .chain(setting_owners::commands());
     let all = all.chain(sagas::commands()).chain(schedules::commands()).chain(database::commands());
     let all = all.chain(access::commands()).chain([sagas::erasure(), sagas::start_with_end()]);
+    let all = all.chain(waiting_sagas::commands());
     let all = all.chain([(
         "expedite_retries",
         Command::ExpediteRetries { service: name(), retries: RetryScope::All },
@@ -534,6 +536,7 @@ fn replies_of_every_release_are_read() {
         .chain(strict::replies())
         .chain(setting_owners::replies())
         .chain(sagas::replies())
+        .chain(waiting_sagas::replies())
         .chain(schedules::replies());
     for (name, expected) in
         all.chain(service_options::replies()).chain(jobs::replies()).chain(decisions::replies())

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use hub_core::control::{ArchiveRow, Command, Reply, SagaCommand, saga_from_bytes};
 use hub_core::id::SagaId;
 use hub_core::message::{Fingerprint, Template};
-use hub_core::saga::{Definition, Outcome, Progress, Refused, Report, Resolution, Saga, Status, Step};
+use hub_core::saga::{
+    Definition, Limits, Outcome, Progress, Refused, Report, Resolution, Saga, Status, Step,
+};
 use uuid::Uuid;
 
 use super::{at, check_snapshot, golden, name};
@@ -24,14 +26,14 @@ pub(super) fn template() -> Template {
 
 fn saga() -> Saga {
     let step = |name: &str, is_pivot: bool| Step {
-        name: name.parse().unwrap(),
-        action: template(),
         compensation: (!is_pivot).then(template),
         is_pivot,
+        ..Step::new(name.parse().unwrap(), template())
     };
     let definition = Definition {
         owner: "shop".into(),
-        key: Some(("order-7".into(), Fingerprint([7; 16]))),
+        key: None,
+        idempotency_key: Some(("order-7".into(), Fingerprint([7; 16]))),
         timeout_s: 300,
         steps: vec![step("pay", false), step("ship", true)],
         on_end: None,
@@ -52,7 +54,7 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
     let Saga { id, definition, current, .. } = saga();
     let message = current.message;
     let commands = [
-        ("saga_start", SagaCommand::Start { id, definition }),
+        ("saga_start", SagaCommand::Start { id, definition, limits: Limits::FIXED }),
         ("saga_abort", SagaCommand::Abort { id }),
         ("saga_advance", SagaCommand::Advance { id, message, report: report() }),
         ("saga_retry", SagaCommand::Retry { id, message }),
@@ -69,7 +71,7 @@ pub(super) fn erasure() -> (&'static str, Command) {
 }
 
 /// Since version 0.5.
-fn saga_with_end() -> Saga {
+pub(super) fn saga_with_end() -> Saga {
     let mut saga = saga();
     Arc::make_mut(&mut saga.definition).on_end = Some(template());
     saga
@@ -77,7 +79,7 @@ fn saga_with_end() -> Saga {
 
 pub(super) fn start_with_end() -> (&'static str, Command) {
     let Saga { id, definition, .. } = saga_with_end();
-    ("saga_start_with_end", Command::Saga(SagaCommand::Start { id, definition }))
+    ("saga_start_with_end", Command::Saga(SagaCommand::Start { id, definition, limits: Limits::FIXED }))
 }
 
 pub(super) fn replies() -> Vec<(&'static str, Reply)> {

@@ -135,9 +135,12 @@ catalogue! {
     1612 ROLLED_BACK 409 "Transaction was rolled back" "A participant voted no or could not be reached, the time ran out, or a caller rolled it back. This is final." "See `votes` and the detail, and begin a new one. If a participant's circuit breaker is open, repair the participant, then run `message-hub breakers reset NAME`."
     1613 COMMITTED 409 "Transaction was committed" "You asked to roll back a transaction that is already committed. This is final." "Undo its effects with a new transaction."
 
-    1701 NO_SAGA 404 "No such saga" "No saga has this id, another caller started it, or it ended more than 7 days ago." "Check the id. Use the token that started it, or one with cluster:admin."
-    1702 SAGA_CONFLICT 409 "Saga is in another state" "You can abort a saga only before its pivot, and retry or resolve it only while it is stuck." "`message-hub sagas get ID` shows its state. To give up a pivot that waits, cancel its message, and resolve the saga if it is then stuck."
-    1703 TOO_MANY_SAGAS 429 "Too many open sagas" "10,000 sagas are open, or the sagas in memory are too large together." "Try again after `Retry-After`. `message-hub sagas list` shows the open ones."
+    1701 NO_SAGA 404 "No such saga" "No saga has this id or key, it is not yours to see, or it ended more than 7 days ago." "Check the id, or the key and its sender. Use the token that started the saga, or one with cluster:admin."
+    1702 SAGA_CONFLICT 409 "Saga is in another state" "You can abort a saga only until its pivot is tried, expire its wait only while it waits, and retry or resolve it only while it is stuck." "`message-hub sagas get ID` shows its state. To give up a pivot that was tried, cancel its message, and resolve the saga if it is then stuck."
+    1703 TOO_MANY_SAGAS 429 "Too many open sagas" "The open sagas have reached sagas.max_open or sagas.max_open_bytes, or too many ended ones wait for the archive." "Try again after `Retry-After`, or raise the setting. `message-hub sagas list` shows the open ones."
+    1704 SAGA_KEY_HELD 409 "Another saga has this key" "A key starts another saga only after its last one was compensated. That saga is open, or has completed within the last 7 days." "`saga_id` names that saga. If `saga_compensating` is true, try again after `Retry-After`."
+    1705 SIGNAL_LATE 409 "Signal is too late" "The saga had begun to compensate before the signal came: its wait timed out, it was aborted, or a step failed. The saga shows the late signal." "If the signal reports work that was done, such as a payment, make sure that it is undone."
+    1706 SIGNAL_CONFLICT 409 "Step has another signal" "The first signal of a step wins, and it had another value or reason." "`message-hub sagas get ID` shows that signal."
 
     1801 NO_SCHEDULE 404 "No such schedule" "No schedule has this name, or it is not yours to see." "Check the name. `message-hub schedules list` shows the schedules."
     1802 TOO_MANY_SCHEDULES 409 "Too many schedules" "A cluster has at most 1,000 schedules." "Delete one. For a timer per user or order, send a message with `deliver_at`."

@@ -63,7 +63,10 @@ impl ReadSet {
                         }
                     }
                 }
-                Command::Cancel(id) | Command::Replay(id) | Command::Discard(id) => {
+                Command::Cancel(id)
+                | Command::CancelUntried(id)
+                | Command::Replay(id)
+                | Command::Discard(id) => {
                     reads.messages.extend(seen.insert(*id).then_some(*id));
                 }
                 Command::Settle(all) => settled.extend(all.iter().map(|one| one.claim.message)),

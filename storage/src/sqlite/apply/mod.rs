@@ -140,6 +140,9 @@ pub(super) async fn entries(
 
             entry_replies.push(match submitted.command {
                 Command::Insert(insert) => Reply::Inserted(applier.insert(insert).await?),
+                Command::CancelUntried(id) => {
+                    Reply::Cancelled(applier.cancel_untried(id, submitted.request).await?)
+                }
                 Command::Cancel(id) => Reply::Cancelled(applier.cancel(id, submitted.request).await?),
                 Command::Replay(id) => Reply::DeadLetter(applier.replay(id, submitted.request)),
                 Command::Discard(id) => Reply::DeadLetter(applier.discard(id, submitted.request)),

@@ -25,6 +25,17 @@ impl Applier<'_> {
         })
     }
 
+    pub(super) async fn cancel_untried(
+        &mut self,
+        id: MessageId,
+        request: RequestId,
+    ) -> Result<CancelOutcome, DbError> {
+        match self.set.delivery(id) {
+            Some(delivery) if delivery.attempt > 0 => Ok(CancelOutcome::Conflict(delivery.status)),
+            _ => self.cancel(id, request).await,
+        }
+    }
+
     /// Whether the target received the message in an earlier attempt and answered that it failed or refused
     /// it. The message's own flag covers only attempts without an answer. It must keep this meaning, so that
     /// nodes of all versions store the same.

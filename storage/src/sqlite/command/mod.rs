@@ -42,6 +42,7 @@ const KIND_EXTEND_LEASES: Kind = 119;
 const KIND_ERASE: Kind = 120;
 const KIND_RECORD_COPY: Kind = 121;
 const KIND_CLAIM_NEXT: Kind = 122;
+const KIND_CANCEL_UNTRIED: Kind = 123;
 
 /// What can be proposed to the `messages` group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +51,8 @@ pub enum Command {
     Insert(Insert),
     /// Cancel a message without a live claim.
     Cancel(MessageId),
+    /// Cancel a message that was never claimed. Needs the formats of 0.6.
+    CancelUntried(MessageId),
     /// Send a dead letter again.
     Replay(MessageId),
     /// Discard a dead letter.
@@ -302,6 +305,9 @@ impl codec::Command for Command {
                 Envelope::required(KIND_INSERT, 3, &wire::InsertV3::of(insert))
             }
             Self::Insert(insert) => Envelope::required(KIND_INSERT, 2, &wire::InsertV2::of(insert)),
+            Self::CancelUntried(id) => {
+                Envelope::required(KIND_CANCEL_UNTRIED, 1, &wire::MessageIdV1::of(*id))
+            }
             Self::Cancel(id) => Envelope::required(KIND_CANCEL, 1, &wire::MessageIdV1::of(*id)),
             Self::Replay(id) => Envelope::required(KIND_REPLAY, 1, &wire::MessageIdV1::of(*id)),
             Self::Discard(id) => Envelope::required(KIND_DISCARD, 1, &wire::MessageIdV1::of(*id)),
@@ -370,6 +376,7 @@ impl codec::Command for Command {
             (KIND_INSERT, 5) => Self::Insert(wire::decode_insert_v5(body)?),
             (KIND_INSERT, 6) => Self::Insert(wire::decode_insert_v6(body)?),
             (KIND_INSERT, 7) => Self::Insert(wire::decode_insert_v7(body)?),
+            (KIND_CANCEL_UNTRIED, 1) => Self::CancelUntried(wire::decode_message_id(body)?),
             (KIND_CANCEL, 1) => Self::Cancel(wire::decode_message_id(body)?),
             (KIND_REPLAY, 1) => Self::Replay(wire::decode_message_id(body)?),
             (KIND_DISCARD, 1) => Self::Discard(wire::decode_message_id(body)?),
@@ -429,6 +436,7 @@ impl codec::Command for Command {
             }
             Self::TrimHistory(trim) => 64 + 16 * (trim.messages.len() + trim.tombstones.len()),
             Self::Cancel(_)
+            | Self::CancelUntried(_)
             | Self::SetKeyRetention(_)
             | Self::ExtendLeases(_)
             | Self::ClaimOne(_)

@@ -45,7 +45,7 @@ pub enum Reply {
     /// Reply to `Insert`: one result for each message, in order. The caller adds how long to wait after
     /// `BacklogFull`.
     Inserted(Vec<Result<Accepted, AcceptRefusal>>),
-    /// Reply to `Cancel`.
+    /// Reply to `Cancel` and `CancelUntried`.
     Cancelled(CancelOutcome),
     /// Reply to `Replay` and `Discard`.
     DeadLetter(DeadLetterOutcome),

@@ -236,6 +236,13 @@ impl MessageStore for Store {
         }
     }
 
+    async fn cancel_untried(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
+        match self.inner.propose(Command::CancelUntried(id), deadline).await? {
+            Reply::Cancelled(outcome) => Ok(outcome),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         match self.inner.propose(Command::Replay(id), deadline).await? {
             Reply::DeadLetter(outcome) => Ok(outcome),

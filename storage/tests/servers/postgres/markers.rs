@@ -88,7 +88,7 @@ async fn a_node_that_has_not_heard_of_a_lost_marker_hands_out_plain_messages_but
 
     let origin =
         SagaOrigin { id: SagaId(Uuid::from_u128(1)), step: "pay".parse().unwrap(), phase: SagaPhase::Action };
-    let extras = Extras { saga: Some(SagaExtras { origin, replies: "{}".to_owned() }), ..Extras::default() };
+    let extras = Extras { saga: Some(SagaExtras::new(origin, "{}")), ..Extras::default() };
     let step =
         node.accept(NewMessage { extras: Some(Arc::new(extras)), ..node.message("target") }).await.unwrap();
     let plain = node.accept(node.message("target")).await.unwrap();

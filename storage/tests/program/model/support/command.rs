@@ -45,6 +45,8 @@ pub(crate) enum Op {
     Insert(Vec<MessageSpec>, bool, u8),
     /// Cancels the message with this number, in the request with this number.
     Cancel(u8, u8),
+    /// Cancels it unless it was claimed; the numbers are the same.
+    CancelUntried(u8, u8),
     /// Replays it; the numbers are the same.
     Replay(u8, u8),
     /// Discards it; the numbers are the same.
@@ -101,6 +103,7 @@ fn op() -> impl Strategy<Value = Op> {
         6 => (prop::collection::vec(new(), 1..4), any::<bool>(), 0_u8..3)
             .prop_map(|(all, atomic, slots)| Op::Insert(all, atomic, slots)),
         2 => (0_u8..20, 0_u8..2).prop_map(|(id, request)| Op::Cancel(id, request)),
+        1 => (0_u8..20, 0_u8..2).prop_map(|(id, request)| Op::CancelUntried(id, request)),
         2 => (0_u8..20, 0_u8..2).prop_map(|(id, request)| Op::Replay(id, request)),
         1 => (0_u8..20, 0_u8..2).prop_map(|(id, request)| Op::Discard(id, request)),
         6 => (prop::collection::vec((0_u8..3, 0_u8..4), 1..4), 1_u8..3)
@@ -148,9 +151,10 @@ impl CommandGenerator {
     pub(crate) fn request(&mut self, op: &Op) -> RequestId {
         self.requests += 1;
         RequestId(Uuid::from_u128(match op {
-            Op::Cancel(id, request) | Op::Replay(id, request) | Op::Discard(id, request) => {
-                (1 << 90) | (u128::from(*id) << 8) | u128::from(*request)
-            }
+            Op::Cancel(id, request)
+            | Op::CancelUntried(id, request)
+            | Op::Replay(id, request)
+            | Op::Discard(id, request) => (1 << 90) | (u128::from(*id) << 8) | u128::from(*request),
             _ => self.requests,
         }))
     }
@@ -177,6 +181,7 @@ impl CommandGenerator {
                 Command::Insert(Insert { dead_letter_if_full, ..Insert::new(items, *atomic, LIMITS) })
             }
             Op::Cancel(number, _) => Command::Cancel(id(*number)),
+            Op::CancelUntried(number, _) => Command::CancelUntried(id(*number)),
             Op::Replay(number, _) => Command::Replay(id(*number)),
             Op::Discard(number, _) => Command::Discard(id(*number)),
             Op::Claim(free_slots, node) | Op::ClaimNext(free_slots, node) => {

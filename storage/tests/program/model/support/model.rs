@@ -187,6 +187,12 @@ impl Model {
             Command::Ack(all) => Reply::Acked(all.iter().map(|ack| self.ack(now, ack.message)).collect()),
             Command::Insert(insert) => Reply::Inserted(self.insert(now, insert)),
             Command::Cancel(id) => Reply::Cancelled(self.cancel(now, *id, request)),
+            Command::CancelUntried(id) => Reply::Cancelled(match self.rows.get(id) {
+                Some(row) if row.attempt > 0 && status(row.word).is_open() => {
+                    CancelOutcome::Conflict(status(row.word))
+                }
+                _ => self.cancel(now, *id, request),
+            }),
             Command::Replay(id) => Reply::DeadLetter(self.replay(now, *id, request)),
             Command::Discard(id) => Reply::DeadLetter(self.discard(now, *id, request)),
             Command::Claim(claim) => Reply::Claimed(self.claim(now, claim, i64::MAX)),
