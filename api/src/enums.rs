@@ -93,7 +93,7 @@ schemas! {
 
     /// The state of a saga's step.
     SagaStepStatus =
-        &["pending", "running", "done", "rejected", "failed", "compensating", "compensated", "stuck", "skipped"];
+        &["pending", "running", "waiting", "done", "rejected", "failed", "compensating", "compensated", "stuck", "skipped"];
 
     /// How a saga's message has ended. `not_sent`: it never arrived. `failed`: it may have.
     SagaMessageOutcome = all!(saga::Outcome: Delivered, Rejected, NotSent, Failed);

@@ -32,6 +32,8 @@ pub struct Metrics {
     pub refused: IntCounter,
     /// Requests whose token is signed with `OTHER_SECRET_KEY`.
     pub other_key_requests: IntCounter,
+    /// Signals that came after their saga had begun to compensate.
+    pub late_signals: IntCounter,
     outboxes: IntGaugeVec,
     /// The services that have a series in `outboxes`.
     outbox_labels: RwLock<HashSet<ServiceName>>,
@@ -110,6 +112,10 @@ impl Metrics {
                 "hub_auth_other_key_requests_total",
                 "Requests whose token is signed with OTHER_SECRET_KEY",
             )?,
+            late_signals: IntCounter::new(
+                "hub_saga_late_signals_total",
+                "Signals that were refused because their saga had begun to compensate",
+            )?,
             denials: IntCounterVec::new(
                 Opts::new(
                     "hub_access_denials_total",
@@ -137,6 +143,7 @@ impl Metrics {
         registry.register(Box::new(metrics.rate_limited.clone()))?;
         registry.register(Box::new(metrics.waits.clone()))?;
         registry.register(Box::new(metrics.other_key_requests.clone()))?;
+        registry.register(Box::new(metrics.late_signals.clone()))?;
         registry.register(Box::new(metrics.denials.clone()))?;
         registry.register(Box::new(metrics.outboxes.clone()))?;
 

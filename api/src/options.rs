@@ -5,6 +5,7 @@ use std::time::Duration;
 use hub_core::limit::Rates;
 use hub_core::message::Limits;
 use hub_core::port::BacklogLimits;
+use hub_core::saga;
 use hub_core::time::Timestamp;
 
 /// Limits, timeouts and access without a token.
@@ -35,6 +36,8 @@ pub struct Options {
     pub transaction_timeout: Duration,
     /// Most open transactions at a time; requests above the limit get 429. Default 10,000.
     pub max_transactions: u64,
+    /// Limits on the open sagas; a start above them gets 429.
+    pub saga_limits: saga::Limits,
     /// How long a response waits for all participants to follow a decision; default 2 s.
     pub transaction_wait: Duration,
     /// Time for a request's body to arrive; default 10 s.
@@ -89,6 +92,7 @@ impl Default for Options {
             long_deadline: Duration::from_secs(60),
             transaction_timeout: Duration::from_secs(60),
             max_transactions: 10_000,
+            saga_limits: saga::Limits::DEFAULT,
             transaction_wait: Duration::from_secs(2),
             body_timeout: Duration::from_secs(10),
             max_batch_bytes: 16 << 20,

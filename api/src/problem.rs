@@ -8,7 +8,8 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::error::{CATALOGUE, Code, Explanation, FieldError, code};
-use hub_core::id::ServiceName;
+use hub_core::id::{SagaId, ServiceName};
+use hub_core::saga;
 use hub_core::transaction::{Outcome, Status, Transaction, TransactionId};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -72,6 +73,8 @@ struct ProblemExtensions {
     violated_policies: Vec<&'static str>,
     bound: Option<&'static str>,
     saga_open: Option<bool>,
+    saga: Option<(SagaId, saga::Status)>,
+    saga_compensating: bool,
     transaction: Option<TransactionId>,
     transaction_status: Option<Status>,
     votes: Vec<BranchVote>,
@@ -145,6 +148,18 @@ pub struct Body<'a> {
     /// keep its records.
     #[serde(skip_serializing_if = "Option::is_none")]
     saga_open: Option<bool>,
+    /// The saga that holds the key, or that has refused the signal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    saga_id: Option<SagaId>,
+    /// Its state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<crate::enums::SagaStatus>)]
+    saga_status: Option<&'static str>,
+    /// Whether the saga that holds the key compensates, or may be about to. The key is then soon free.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    saga_compensating: bool,
     /// Which bound of the target's backlog is reached: `count`, `bytes`, `age` or `scheduled`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::BacklogBound>)]
@@ -359,6 +374,20 @@ impl Problem {
         self
     }
 
+    /// Names the saga whose state is the cause.
+    #[must_use]
+    pub fn saga(mut self, id: SagaId, status: saga::Status) -> Self {
+        self.extensions().saga = Some((id, status));
+        self
+    }
+
+    /// Says that this saga compensates, or may be about to.
+    #[must_use]
+    pub fn saga_compensating(mut self) -> Self {
+        self.extensions().saga_compensating = true;
+        self
+    }
+
     /// Adds the name of an exceeded limit.
     #[must_use]
     pub fn violated_policy(mut self, name: &'static str) -> Self {
@@ -457,6 +486,9 @@ impl Problem {
             results: parts.and_then(|parts| parts.results.as_deref()),
             violated_policies: parts.map_or(&[], |parts| &parts.violated_policies),
             saga_open: parts.and_then(|parts| parts.saga_open),
+            saga_id: parts.and_then(|parts| Some(parts.saga?.0)),
+            saga_status: parts.and_then(|parts| Some(parts.saga?.1.as_str())),
+            saga_compensating: parts.is_some_and(|parts| parts.saga_compensating),
             bound: parts.and_then(|parts| parts.bound),
             transaction_id: parts.and_then(|parts| parts.transaction),
             transaction_status: parts.and_then(|parts| parts.transaction_status),

@@ -1,23 +1,29 @@
-//! `sagas`: starts and shows sagas, and moves on those that are stuck.
+//! `sagas`: starts, shows, signals and aborts sagas, and moves on those that are stuck.
 
 use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
+use futures::future::join_all;
 use hub_core::error::code;
 use hub_core::id::{SagaId, ServiceName, StepName};
 use hub_core::saga::StuckReason;
 use hub_devtools::pluralize;
+use hyper::StatusCode;
 use message_hub_client::{Answer, Call, Client, Error, SagaResolution, SagaResolveInput, push_query};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::arg_parsers::one_of;
+use super::arg_parsers::{json_text, one_of};
 use super::args::ClientArgs;
 use super::messages::{PageArgs, erase_one, with_wait};
 use super::output::Column;
-use super::pages::read_all;
+use super::pages::{read_all, read_at_least};
 use super::{Exit, Failure, Output, completers, definition, output, time_args};
 
 const BASE: &str = "/api/v1/sagas";
+
+/// How many sagas are retried at a time. After a restore, they can be 100,000.
+const RETRY_CONCURRENCY: usize = 32;
 
 const LIST: &[Column] = &[
     ("ID", "/id"),
@@ -25,8 +31,10 @@ const LIST: &[Column] = &[
     ("STEP", "/step"),
     ("SERVICE", "/target_service"),
     ("WHY STUCK", "/stuck_reason"),
+    ("WAITS UNTIL", "/waiting_until"),
     ("OWNER", "/owner"),
-    ("KEY", "/idempotency_key"),
+    ("KEY", "/key"),
+    ("IDEMPOTENCY KEY", "/idempotency_key"),
     ("STARTED", "/created_at"),
 ];
 
@@ -38,7 +46,8 @@ const ENDED_LIST: &[Column] = &[
     ("STATUS", "/status"),
     ("CAUSE", "/cause"),
     ("OWNER", "/owner"),
-    ("KEY", "/idempotency_key"),
+    ("KEY", "/key"),
+    ("IDEMPOTENCY KEY", "/idempotency_key"),
     ("STARTED", "/created_at"),
     ("ENDED", "/ended_at"),
 ];
@@ -49,9 +58,12 @@ const ITEM: &[Column] = &[
     ("cause", "/cause"),
     ("step", "/step"),
     ("why", "/waiting_for/explanation"),
+    ("waits until", "/waiting_for/until"),
     ("what helps", "/waiting_for/action"),
     ("owner", "/owner"),
-    ("key", "/idempotency_key"),
+    ("sender", "/sender_service"),
+    ("key", "/key"),
+    ("idempotency key", "/idempotency_key"),
     ("started", "/created_at"),
     ("times out", "/expires_at"),
     ("ended", "/ended_at"),
@@ -61,6 +73,17 @@ const ITEM: &[Column] = &[
 
 const STEPS: &[Column] =
     &[("STEP", "/name"), ("SERVICE", "/target_service"), ("PIVOT", "/pivot"), ("STATUS", "/status")];
+
+const SIGNALS: &[Column] = &[
+    ("SIGNAL FOR", "/name"),
+    ("VALUE", "/signal/value"),
+    ("REJECTION", "/signal/reject"),
+    ("BY", "/signal/by"),
+    ("RECEIVED", "/signal/received_at"),
+];
+
+const LATE_SIGNALS: &[Column] =
+    &[("LATE SIGNAL FOR", "/name"), ("BY", "/late_signal/by"), ("RECEIVED", "/late_signal/received_at")];
 
 const MESSAGES: &[Column] = &[
     ("MESSAGE", "/id"),
@@ -73,14 +96,15 @@ const MESSAGES: &[Column] = &[
 ];
 
 const EXAMPLE: &str = r#"A file:
-  {"steps": [
+  {"key": "order-7", "steps": [
     {"name": "pay", "target_service": "payments",
      "action": {"message_type": "charge", "content": {"order": 7}},
      "compensation": {"message_type": "refund", "content": {"order": 7}}},
+    {"name": "approve", "wait": {"timeout_seconds": 3600}},
     {"name": "ship", "target_service": "shipping", "pivot": true,
      "action": {"message_type": "ship", "content": {"order": 7}}}]}"#;
 
-/// Start and show sagas, and move on those that are stuck.
+/// Start, show, signal and abort sagas, and move on those that are stuck.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(subcommand)]
@@ -109,10 +133,20 @@ enum Command {
         /// Only those in this state. ended: completed or compensated.
         #[arg(long, value_parser = ["running", "compensating", "stuck", "ended", "completed", "compensated"])]
         status: Option<String>,
-        /// Only those that were started with this key, whether open or ended.
-        #[arg(long, visible_alias = "key", value_name = "KEY")]
+        /// Only those with this key, whether open or ended. If none has it, those with this idempotency key.
+        #[arg(long, value_name = "KEY", conflicts_with = "idempotency_key")]
+        key: Option<String>,
+        /// Only those that were started with this idempotency key, whether open or ended.
+        #[arg(long, value_name = "KEY")]
         idempotency_key: Option<String>,
-        /// Only those that a token with this subject has started. With it, a key is found without a search.
+        /// Only those of this sender.
+        #[arg(long, value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
+        sender: Option<ServiceName>,
+        /// Only those that wait for a signal, or did when a restore stopped them.
+        #[arg(long)]
+        waiting: bool,
+        /// Only those that a token with this subject has started. With it, an idempotency key is found without a
+        /// search.
         #[arg(long, value_name = "SUBJECT")]
         owner: Option<String>,
         #[command(flatten)]
@@ -126,10 +160,38 @@ enum Command {
         #[arg(long, value_parser = time_args::seconds_between(1, 60), value_name = "DURATION")]
         wait: Option<u32>,
     },
-    /// Make a saga compensate, unless it has reached its pivot.
-    Abort {
+    /// Let a step that waits go on, or reject it.
+    Signal {
+        #[command(flatten)]
+        saga: IdOrKey,
+        /// The step.
+        #[arg(long)]
+        step: StepName,
+        /// JSON for the later steps; @FILE reads a file, - reads standard input.
+        #[arg(long, value_name = "JSON|@FILE|-", allow_hyphen_values = true)]
+        value: Option<String>,
+        /// Make the saga compensate, for this reason.
+        #[arg(long, value_name = "TEXT", conflicts_with = "value")]
+        reject: Option<String>,
+        /// Why, for the audit log.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+    /// End the wait of a step now, as its timeout would.
+    Expire {
         #[command(flatten)]
         saga: SagaArg,
+        /// The step at which the saga waits.
+        #[arg(long)]
+        step: StepName,
+        /// Why, for the audit log.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+    /// Make a saga compensate, unless its pivot has been tried. Exit code 4 if that is not known yet.
+    Abort {
+        #[command(flatten)]
+        saga: IdOrKey,
         /// Why, for the audit log.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
@@ -137,11 +199,14 @@ enum Command {
     /// Send the message of a stuck saga again.
     Retry {
         /// The saga.
-        #[arg(required_unless_present = "service", add = ArgValueCompleter::new(completers::sagas))]
+        #[arg(required_unless_present_any = ["service", "waiting"], add = ArgValueCompleter::new(completers::sagas))]
         id: Option<SagaId>,
         /// Retry all sagas that are stuck at this service, except those that a restore has stopped.
         #[arg(long, conflicts_with = "id", add = ArgValueCompleter::new(completers::services))]
         service: Option<ServiceName>,
+        /// Retry all sagas that were waiting for a signal when a restore stopped them.
+        #[arg(long, conflicts_with_all = ["id", "service"])]
+        waiting: bool,
         /// Why, for the audit log.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
@@ -161,7 +226,7 @@ enum Command {
         #[arg(long)]
         step: Option<StepName>,
     },
-    /// Erase the contents and replies of a saga that has ended, and of its messages. This cannot be undone.
+    /// Erase the key, contents, replies and signals of a saga that has ended, and of its messages. This cannot be undone.
     Erase {
         #[command(flatten)]
         saga: SagaArg,
@@ -176,6 +241,47 @@ struct SagaArg {
     /// The saga.
     #[arg(add = ArgValueCompleter::new(completers::sagas))]
     id: SagaId,
+}
+
+#[derive(Debug, clap::Args)]
+struct IdOrKey {
+    /// The saga.
+    #[arg(required_unless_present = "key", add = ArgValueCompleter::new(completers::sagas))]
+    id: Option<SagaId>,
+    /// In place of an id: the newest saga with this key.
+    #[arg(long, value_name = "KEY", conflicts_with = "id")]
+    key: Option<String>,
+    /// The sender of the saga with that key [default: the token's service].
+    #[arg(long, value_name = "SERVICE", conflicts_with = "id", add = ArgValueCompleter::new(completers::services))]
+    sender: Option<ServiceName>,
+}
+
+/// The body of a signal or an abort. It has a key unless the path has an id.
+#[derive(Default, Serialize)]
+struct Operation {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sender_service: Option<ServiceName>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step: Option<StepName>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reject: Option<String>,
+}
+
+impl IdOrKey {
+    /// `name` is the last segment of the path.
+    fn call(self, name: &str, operation: Operation) -> Result<Call, Failure> {
+        let path = self.id.map_or_else(|| format!("{BASE}/{name}"), |id| format!("{BASE}/{id}/{name}"));
+        let body = Operation { sender_service: self.sender, key: self.key, ..operation };
+
+        if body.key.is_none() && body.step.is_none() {
+            return Ok(Call::post(path));
+        }
+        Ok(Call::post(path).json(serde_json::to_string(&body).map_err(Failure::failed)?))
+    }
 }
 
 #[derive(Deserialize)]
@@ -195,16 +301,27 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             show(output, &response)?;
             return if wait.is_some() { require_completed(&response) } else { Ok(()) };
         }
-        Command::List { status, idempotency_key, owner, page } => {
+        Command::List { status, key, idempotency_key, sender, waiting, owner, page } => {
             let columns = if status.as_deref().is_some_and(|status| ENDED.contains(&status)) {
                 ENDED_LIST
             } else {
                 LIST
             };
 
+            let key_name = match &key {
+                Some(key) if is_saga_key(&client, key).await? => "key",
+                _ => "idempotency_key",
+            };
+            let filters = [
+                ("status", status),
+                (key_name, key.or(idempotency_key)),
+                ("sender_service", sender.map(|sender| sender.to_string())),
+                ("waiting", waiting.then(|| true.to_string())),
+                ("owner", owner),
+            ];
+
             let mut path = BASE.to_owned();
-            for (name, value) in [("status", status), ("idempotency_key", idempotency_key), ("owner", owner)]
-            {
+            for (name, value) in filters {
                 if let Some(value) = value {
                     push_query(&mut path, name, &value);
                 }
@@ -212,10 +329,31 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             return page.show_search(&client, output, (&path, columns)).await.map(drop);
         }
         Command::Get { saga, wait } => with_wait(Call::get(format!("{BASE}/{}", saga.id)), wait),
-        Command::Abort { saga, reason } => Call::post(format!("{BASE}/{}/abort", saga.id)).reason(reason),
+        Command::Signal { saga, step, value, reject, reason } => {
+            let value = value.as_deref().map(|text| json_text("--value", text)).transpose()?;
+            saga.call("signal", Operation { step: Some(step), value, reject, ..Operation::default() })?
+                .reason(reason)
+        }
+        Command::Expire { saga, step, reason } => Call::post(format!("{BASE}/{}/expire", saga.id))
+            .json(json!({ "step": step }).to_string())
+            .reason(reason),
+        Command::Abort { saga, reason } => {
+            let response = client.send(saga.call("abort", Operation::default())?.reason(reason)).await?;
+            show(output, &response)?;
+            return if response.status == StatusCode::ACCEPTED {
+                Err(Failure::Reported(Exit::Unknown))
+            } else {
+                Ok(())
+            };
+        }
         Command::Retry { id: Some(id), reason, .. } => retry(id, reason),
-        Command::Retry { id: None, service, reason } => {
-            return retry_all(&client, output, service, reason).await;
+        Command::Retry { service: Some(service), reason, .. } => {
+            return retry_at_service(&client, output, &service, reason).await;
+        }
+        Command::Retry { reason, .. } => {
+            let waiting: Vec<StuckSaga> =
+                read_all(&client, &format!("{BASE}?status=stuck&waiting=true&limit=1000")).await?;
+            return retry_all(&client, output, &waiting, reason).await;
         }
         Command::Erase { saga, reason } => {
             return erase_one(&client, output, &format!("{BASE}/{}", saga.id), reason).await;
@@ -230,46 +368,77 @@ fn retry(id: SagaId, reason: Option<String>) -> Call {
     Call::post(format!("{BASE}/{id}/retry")).reason(reason)
 }
 
-async fn retry_all(
+/// Before version 0.6, `--key` was short for `--idempotency-key`, and a hub of that time refuses the filter.
+async fn is_saga_key(client: &Client, key: &str) -> Result<bool, Error> {
+    let mut path = format!("{BASE}?limit=1");
+    push_query(&mut path, "key", key);
+
+    match read_at_least::<Value>(client, &path, 1).await {
+        Ok((sagas, _)) => Ok(!sagas.is_empty()),
+        Err(Error::Refused(problem)) if problem.code == code::BAD_REQUEST.to_string() => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+async fn retry_at_service(
     client: &Client,
     output: Output,
-    service: Option<ServiceName>,
+    service: &ServiceName,
     reason: Option<String>,
 ) -> Result<(), Failure> {
     let stuck: Vec<StuckSaga> = read_all(client, &format!("{BASE}?status=stuck&limit=1000")).await?;
     let (restored, wanted): (Vec<_>, Vec<_>) = stuck
-        .iter()
-        .filter(|saga| Some(&saga.target_service) == service.as_ref())
+        .into_iter()
+        .filter(|saga| saga.target_service == *service)
         .partition(|saga| saga.stuck_reason == StuckReason::Restored.as_str());
 
-    let mut retried = Vec::new();
-    for saga in &wanted {
-        match client.send(retry(saga.id, reason.clone())).await {
-            Ok(_) => retried.push(saga.id),
-            Err(Error::Refused(problem)) if problem.code == code::SAGA_CONFLICT.to_string() => {
-                output::note(&format!(
-                    "left out {}: it has gone on, or its message is being delivered",
-                    saga.id
-                ));
-            }
-            Err(error) if retried.is_empty() => return Err(error.into()),
-            Err(error) => {
-                output::print_failure(&error.into());
-                break;
-            }
-        }
-    }
-
-    let rows: Vec<_> = retried.iter().map(|id| vec![id.to_string()]).collect();
-    output.rows(&["RETRIED"], &rows, &json!({ "retried": retried }))?;
-    output::note(&format!("retried {} of {}", retried.len(), pluralize(wanted.len(), "stuck saga")));
+    let result = retry_all(client, output, &wanted, reason).await;
     if !restored.is_empty() {
         let count = pluralize(restored.len(), "saga");
         output::note(&format!(
             "left out {count} that a restore has stopped: check each, and retry it by its id"
         ));
     }
-    if retried.len() < wanted.len() { Err(Failure::Reported(Exit::Partial)) } else { Ok(()) }
+    result
+}
+
+async fn retry_all(
+    client: &Client,
+    output: Output,
+    sagas: &[StuckSaga],
+    reason: Option<String>,
+) -> Result<(), Failure> {
+    let mut retried = Vec::new();
+    for group in sagas.chunks(RETRY_CONCURRENCY) {
+        let results = join_all(group.iter().map(|saga| client.send(retry(saga.id, reason.clone())))).await;
+
+        let mut failure = None;
+        for (StuckSaga { id, .. }, result) in group.iter().zip(results) {
+            match result {
+                Ok(_) => retried.push(id),
+                Err(Error::Refused(problem)) if problem.code == code::SAGA_CONFLICT.to_string() => {
+                    output::note(&format!(
+                        "left out {id}: it has gone on, or its message is being delivered"
+                    ));
+                }
+                Err(error) => failure = Some(error),
+            }
+        }
+
+        match failure {
+            Some(error) if retried.is_empty() => return Err(error.into()),
+            Some(error) => {
+                output::print_failure(&error.into());
+                break;
+            }
+            None => {}
+        }
+    }
+
+    let rows: Vec<_> = retried.iter().map(|id| vec![id.to_string()]).collect();
+    output.rows(&["RETRIED"], &rows, &json!({ "retried": retried }))?;
+    output::note(&format!("retried {} of {}", retried.len(), pluralize(sagas.len(), "stuck saga")));
+    if retried.len() < sagas.len() { Err(Failure::Reported(Exit::Partial)) } else { Ok(()) }
 }
 
 fn require_completed(response: &Answer) -> Result<(), Failure> {
@@ -288,6 +457,14 @@ fn show(output: Output, response: &Answer) -> Result<(), Failure> {
     output.nested_list(&response.body, "/steps", STEPS)?;
     let saga = output::parse(&response.body)?;
     let steps = saga["steps"].as_array().into_iter().flatten();
+
+    for (field, columns) in [("signal", SIGNALS), ("late_signal", LATE_SIGNALS)] {
+        let signalled: Vec<&Value> = steps.clone().filter(|step| step[field].is_object()).collect();
+        if !signalled.is_empty() {
+            output::print_list(&json!(signalled), "", columns)?;
+        }
+    }
+
     let mut messages: Vec<&Value> = steps.filter_map(|step| step["messages"].as_array()).flatten().collect();
     messages.sort_by_key(|message| message["number"].as_u64());
     output::print_list(&json!(messages), "", MESSAGES)?;

@@ -328,13 +328,25 @@ fn access_spec(operation: &str) -> Option<OperationSpec> {
 
 fn saga_spec(operation: &str) -> Option<OperationSpec> {
     const CHANGE: &[Code] = &[code::NO_SAGA, code::SAGA_CONFLICT];
-    const START: &[Code] =
-        &[code::TYPE_REFUSED, code::ACCESS_DENIED, code::RATE_LIMITED, code::TOO_MANY_SAGAS];
+    const START: &[Code] = &[
+        code::TYPE_REFUSED,
+        code::ACCESS_DENIED,
+        code::RATE_LIMITED,
+        code::TOO_MANY_SAGAS,
+        code::SAGA_KEY_HELD,
+    ];
+    const SIGNAL: &[Code] = &[code::NO_SAGA, code::SIGNAL_LATE, code::SIGNAL_CONFLICT];
+    const SIGNALLERS: &[Scope] = &[Scope::MessagesSend, Scope::Transactions, Scope::ClusterAdmin];
     let (scopes, codes): (_, &'static [&'static [Code]]) = match operation {
         "startSaga" => (COORDINATORS, &[BODY, STORE, CONTROL, CONTROL_WRITE, START]),
         "listSagas" => (COORDINATORS, &[STORE, CONTROL]),
         "getSaga" => (COORDINATORS, &[STORE, CONTROL, &[code::NO_SAGA]]),
         "abortSaga" => (COORDINATORS, &[NO_BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),
+        "abortSagaByKey" => (COORDINATORS, &[BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),
+        "signalSaga" | "signalSagaByKey" => {
+            (SIGNALLERS, &[BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, SIGNAL])
+        }
+        "expireSagaWait" => (OPERATORS, &[BODY, STORE, CONTROL, CONTROL_WRITE, CHANGE]),
         "eraseSaga" => (MESSAGE_OPERATORS, &[NO_BODY, STORE_WRITE, CONTROL, CHANGE, &[code::INVALID_FIELDS]]),
         "retrySaga" => (OPERATORS, &[NO_BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),
         "resolveSaga" => (OPERATORS, &[BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),

@@ -212,9 +212,10 @@ async fn a_job_finds_the_sagas_of_a_customer_in_a_long_archive_without_their_mes
         };
         let definition = Definition {
             owner: "shop".into(),
-            key: Some((number.to_string().into(), Fingerprint([1; 16]))),
+            key: None,
+            idempotency_key: Some((number.to_string().into(), Fingerprint([1; 16]))),
             timeout_s: 1,
-            steps: vec![Step { name: "pay".parse().unwrap(), action, compensation: None, is_pivot: false }],
+            steps: vec![Step::new("pay".parse().unwrap(), action)],
             on_end: None,
             traceparent: None,
         };

@@ -311,6 +311,10 @@ impl MessageStore for FakeStore {
         })
     }
 
+    async fn cancel_untried(&self, _: MessageId, _: Instant) -> Result<CancelOutcome, StoreError> {
+        panic!("only the leader withdraws a pivot")
+    }
+
     async fn replay(&self, id: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
         self.end(id, Status::Pending)
     }

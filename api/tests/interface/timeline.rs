@@ -187,7 +187,7 @@ fn archive_sagas(harness: &Harness, model: &Saga) -> Vec<String> {
         let mut saga = model.clone();
         saga.id = SagaId(uuid::Builder::from_unix_timestamp_millis(NOW_MS as u64 - age, &random).into_uuid());
         let definition = std::sync::Arc::make_mut(&mut saga.definition);
-        definition.key.as_mut().unwrap().0 = format!("order-{number}").into();
+        definition.idempotency_key.as_mut().unwrap().0 = format!("order-{number}").into();
 
         let rows = ArchiveRow::for_saga(&saga).into_iter().map(|row| (row.id, row.record));
         harness.fakes.store.archive.lock().extend(rows);

@@ -1,7 +1,7 @@
 //! Decides which rows of a round go into the next request, and what becomes of each. No row overtakes an
 //! earlier one of its key.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use hub_storage::outgoing::{BlockedRow, Charset, RefusedRow, RowChanges};
@@ -9,7 +9,7 @@ use message_hub_client::Problem;
 use serde_json::json;
 
 use super::entry::{ParsedRow, Refusal, storable};
-use super::saga::SagaStart;
+use super::saga::{Ignored, SagaOutcome, SagaRequest};
 use crate::batch_policy::{is_batch_refusal, is_key_reused};
 use crate::output;
 
@@ -23,8 +23,11 @@ pub(super) type Part = Vec<usize>;
 enum SendOutcome {
     Unsent,
     Accepted,
+    Ignored(Ignored),
     Expired,
     Refused(Refusal),
+    /// It is refused for good, and the later rows of its key pass it.
+    SetAside(Refusal),
 }
 
 /// Rows in the order of their ids.
@@ -61,23 +64,44 @@ impl Batch {
         }
     }
 
-    /// The rows that start sagas, in groups that can be sent at once. Each needs a request of its own. Rows
-    /// with the same idempotency key are in different groups, so that the earlier one wins.
-    pub(super) fn saga_groups(&self, max_size: usize) -> Vec<Vec<(usize, SagaStart)>> {
-        let mut groups: Vec<Vec<(usize, SagaStart)>> = Vec::new();
-        for (index, entry) in self.entries.iter().enumerate() {
-            let Some(start) = entry.saga() else { continue };
+    /// The next rows about sagas that can be sent at once; each needs a request of its own. Of the rows with
+    /// the same key or idempotency key, that is only the earliest.
+    pub(super) fn next_saga_group(&self, max_size: usize) -> Vec<(usize, SagaRequest)> {
+        let (mut keys, mut idempotency_keys) = (HashSet::new(), HashSet::new());
 
-            let open_group = groups.last_mut().filter(|group| {
-                group.len() < max_size
-                    && group.iter().all(|(_, other)| other.idempotency_key != start.idempotency_key)
-            });
-            match open_group {
-                Some(group) => group.push((index, start.clone())),
-                None => groups.push(vec![(index, start.clone())]),
+        let unsent = self
+            .entries
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| matches!(self.outcomes[*index], SendOutcome::Unsent));
+        let sendable = unsent.filter_map(|(index, entry)| {
+            let request = entry.saga().filter(|_| !self.is_behind_refusal(index))?;
+            let is_first_of_key = entry.key.as_ref().is_none_or(|key| keys.insert(key));
+            let is_first_use = idempotency_keys.insert(&request.idempotency_key);
+            (is_first_of_key && is_first_use).then(|| (index, request.clone()))
+        });
+        sendable.take(max_size).collect()
+    }
+
+    /// Takes the hub's response to a row about a saga.
+    pub(super) fn record_saga(&mut self, index: usize, outcome: SagaOutcome) {
+        match outcome {
+            SagaOutcome::Accepted => self.outcomes[index] = SendOutcome::Accepted,
+            SagaOutcome::Ignored(ignored) => self.outcomes[index] = SendOutcome::Ignored(ignored),
+            // A retry could meet a later saga with the same key, for which the row was never meant.
+            SagaOutcome::Unknown(problem) => {
+                self.outcomes[index] = SendOutcome::SetAside(Refusal::until_corrected(&describe(&problem)));
             }
+            SagaOutcome::Refused(problem) => self.record(&[index], vec![Some(problem)]),
         }
-        groups
+    }
+
+    /// The rows that are done without an effect, by their ids.
+    pub(super) fn ignored(&self) -> impl Iterator<Item = (i64, &Ignored)> {
+        self.entries.iter().zip(&self.outcomes).filter_map(|(entry, outcome)| match outcome {
+            SendOutcome::Ignored(ignored) => Some((entry.id.id, ignored)),
+            _ => None,
+        })
     }
 
     pub(super) fn has_accepted(&self) -> bool {
@@ -138,8 +162,9 @@ impl Batch {
 
         for (ParsedRow { id: row, key, attempts, .. }, outcome) in self.entries.into_iter().zip(self.outcomes)
         {
+            let key = key.filter(|_| !matches!(outcome, SendOutcome::SetAside(_)));
             match (outcome, key) {
-                (SendOutcome::Accepted, _) => changes.accepted.push(row),
+                (SendOutcome::Accepted | SendOutcome::Ignored(_), _) => changes.accepted.push(row),
                 (SendOutcome::Expired, _) => changes.expired.push(row),
                 (_, Some(key)) if let Some(&is_refused) = is_head_refused.get(&key) => {
                     if is_refused {
@@ -147,7 +172,8 @@ impl Batch {
                     }
                 }
                 (SendOutcome::Unsent, key) => is_head_refused.extend(key.map(|key| (key, false))),
-                (SendOutcome::Refused(Refusal { reason, is_retried }), key) => {
+                (SendOutcome::Refused(refusal) | SendOutcome::SetAside(refusal), key) => {
+                    let Refusal { reason, is_retried } = refusal;
                     is_head_refused.extend(key.clone().map(|key| (key, true)));
                     let backoff_seconds = is_retried.then(|| backoff_seconds(row.id, attempts));
                     changes.refused.push(RefusedRow {
@@ -164,16 +190,20 @@ impl Batch {
 
     /// Returns whether to send a row. Refuses it if a request would be in vain.
     fn admit(&mut self, index: usize) -> bool {
-        let entry = &self.entries[index];
-        let first_refused = entry.key.as_ref().and_then(|key| self.refused_keys.get(key));
-        if first_refused.is_some_and(|&refused| refused < index) {
+        if self.is_behind_refusal(index) {
             return false;
         }
 
+        let entry = &self.entries[index];
         let full_target = || self.full_targets.get(&entry.target).cloned().map(Refusal::from);
         let Some(refusal) = entry.payload.as_ref().err().cloned().or_else(full_target) else { return true };
         self.refuse(index, Refusal { reason: storable(&refusal.reason, MAX_REASON_CHARS), ..refusal });
         false
+    }
+
+    fn is_behind_refusal(&self, index: usize) -> bool {
+        let first_refused = self.entries[index].key.as_ref().and_then(|key| self.refused_keys.get(key));
+        first_refused.is_some_and(|&refused| refused < index)
     }
 
     fn refuse(&mut self, index: usize, refusal: Refusal) {
@@ -282,6 +312,41 @@ mod tests {
         let mut changes = RowChanges::default();
         batch.finish(Charset::Unicode, &mut changes);
         (stored, changes)
+    }
+
+    #[test]
+    fn the_rows_of_a_saga_key_go_out_one_at_a_time_and_only_an_unknown_saga_blocks_none() {
+        let row = |(id, key): (i64, &str)| {
+            let context =
+                MessageContext { idempotency_key: Some(id.to_string()), ..MessageContext::default() };
+            let message = json!({"saga_abort": {}, "key": key}).to_string().into();
+            let id = RowId { id, key_hex: String::new() };
+            ParsedRow::new(
+                Row { id, message, message_end: None, context, attempts: 0 },
+                DefaultSender::Token,
+                Charset::Unicode,
+            )
+        };
+        let mut batch = Batch::new((0..).zip(["a", "a", "b", "b"]).map(row).collect());
+        let next = |batch: &Batch| -> Vec<usize> {
+            batch.next_saga_group(9).iter().map(|(index, _)| *index).collect()
+        };
+
+        assert_eq!(next(&batch), [0, 2]);
+        batch.record_saga(0, SagaOutcome::Refused(Problem::default()));
+        batch.record_saga(2, SagaOutcome::Unknown(Problem::default()));
+        assert_eq!(next(&batch), [3]);
+        batch.record_saga(3, SagaOutcome::Accepted);
+        assert!(next(&batch).is_empty());
+
+        let mut changes = RowChanges::default();
+        batch.finish(Charset::Unicode, &mut changes);
+        let refused = changes
+            .refused
+            .iter()
+            .map(|row| (row.row.id, row.blocked_key.as_deref(), row.backoff_seconds.is_some()));
+        assert_eq!(refused.collect::<Vec<_>>(), [(0, Some("saga:a"), true), (2, None, false)]);
+        assert_eq!((changes.blocked[0].row.id, changes.accepted[0].id), (1, 3));
     }
 
     fn predecessors(rows: &[TestRow], index: usize) -> impl Iterator<Item = usize> {

@@ -8,7 +8,7 @@ use hub_storage::outgoing::{Charset, Row, RowId};
 use serde_json::value::RawValue;
 
 use super::broken_json;
-use super::saga::SagaStart;
+use super::saga::{SAGA_FIELDS, SagaRequest};
 use crate::batch_policy::MAX_BATCH_BYTES;
 
 /// Of a larger row, only the beginning and the end are read for its key.
@@ -16,7 +16,7 @@ pub(super) const MAX_ROW_BYTES: usize = 64 << 20;
 /// Longer than any valid target or ordering key, and short enough for an index.
 const MAX_NAME_CHARS: usize = 129;
 
-type Fields<'a> = BTreeMap<String, &'a RawValue>;
+pub(super) type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 /// Who sends the rows that name no sender.
 #[derive(Clone, Copy)]
@@ -32,7 +32,7 @@ pub(super) enum DefaultSender<'a> {
 pub(super) enum RowPayload {
     /// JSON text.
     Message(String),
-    Saga(Box<SagaStart>),
+    Saga(Box<SagaRequest>),
 }
 
 /// Why a row stays in the table.
@@ -67,7 +67,7 @@ pub(super) struct ParsedRow {
     pub(super) payload: Result<RowPayload, Refusal>,
     /// The service or topic.
     pub(super) target: String,
-    /// The ordering key, with the target in which it counts.
+    /// The ordering key with the target in which it counts, or the key of a saga.
     pub(super) key: Option<String>,
 }
 
@@ -96,8 +96,8 @@ impl ParsedRow {
         if let Ok(RowPayload::Message(text)) = &self.payload { Some(text) } else { None }
     }
 
-    pub(super) fn saga(&self) -> Option<&SagaStart> {
-        if let Ok(RowPayload::Saga(start)) = &self.payload { Some(start) } else { None }
+    pub(super) fn saga(&self) -> Option<&SagaRequest> {
+        if let Ok(RowPayload::Saga(request)) = &self.payload { Some(request) } else { None }
     }
 }
 
@@ -111,8 +111,8 @@ fn payload(
         Err(too_large().into())
     } else if !context.idempotency_key.as_deref().is_some_and(IdempotencyKey::is_valid) {
         Err("the column idempotency_key must have 1 to 255 characters in UTF-8".to_owned().into())
-    } else if fields.contains_key("saga") {
-        SagaStart::parse(text, context, sender).map(|start| RowPayload::Saga(Box::new(start)))
+    } else if SAGA_FIELDS.iter().any(|name| fields.contains_key(*name)) {
+        SagaRequest::parse(text, context, sender).map(|request| RowPayload::Saga(Box::new(request)))
     } else {
         with_sender(text, fields, sender).map(RowPayload::Message)
     }
@@ -123,6 +123,9 @@ fn target_and_key<'a>(field: impl Fn(&str) -> Option<&'a str>) -> (String, Optio
     let name = |name: &str| name_text(field(name)?);
     let target = name("topic").or_else(|| name("target_service")).unwrap_or_default();
     let key = name("ordering_key").map(|key| format!("{target}/{key}"));
+
+    // No target has a colon in its name.
+    let key = key.or_else(|| name("key").filter(|_| target.is_empty()).map(|key| format!("saga:{key}")));
     (target, key)
 }
 

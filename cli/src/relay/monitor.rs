@@ -8,9 +8,10 @@ use hub_core::stats::STUCK_AFTER;
 use hub_storage::outgoing::{RowChanges, Summary};
 use message_hub_client::{RelayReportInput, source};
 use parking_lot::Mutex;
-use prometheus::{Gauge, IntCounter, IntGauge, Registry};
+use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 use tokio::sync::Notify;
 
+use super::saga::{IGNORED_REASONS, Ignored};
 use crate::daemon::{Health, Probes};
 use crate::output;
 
@@ -21,6 +22,7 @@ pub(super) struct Monitor {
     sent: IntCounter,
     expired: IntCounter,
     refused: IntCounter,
+    ignored: IntCounterVec,
     summary: Mutex<Summary>,
     /// Since when the summaries have had the same first row.
     first_row_since: Mutex<Instant>,
@@ -39,6 +41,16 @@ impl Monitor {
             IntCounter::new("hub_relay_expired_total", "Rows that have expired before they were sent.")?;
         let refused =
             IntCounter::new("hub_relay_refused_total", "Refusals of rows, including those of retries.")?;
+        let ignored = IntCounterVec::new(
+            Opts::new(
+                "hub_relay_ignored_total",
+                "Rows about sagas that were deleted without an effect, by reason.",
+            ),
+            &["reason"],
+        )?;
+        for reason in IGNORED_REASONS {
+            ignored.with_label_values(&[reason]);
+        }
 
         let registry = Registry::new();
         registry.register(Box::new(ready.clone()))?;
@@ -46,6 +58,7 @@ impl Monitor {
         registry.register(Box::new(sent.clone()))?;
         registry.register(Box::new(expired.clone()))?;
         registry.register(Box::new(refused.clone()))?;
+        registry.register(Box::new(ignored.clone()))?;
 
         Ok(Self {
             registry,
@@ -54,6 +67,7 @@ impl Monitor {
             sent,
             expired,
             refused,
+            ignored,
             summary: Mutex::default(),
             first_row_since: Mutex::new(source::instant()),
             summarized: Notify::new(),
@@ -104,6 +118,11 @@ impl Monitor {
 
     pub(super) fn record_sent(&self, rows: usize) {
         self.sent.inc_by(rows as u64);
+    }
+
+    pub(super) fn record_ignored(&self, row: i64, Ignored { reason, detail }: &Ignored) {
+        self.ignored.with_label_values(&[reason]).inc();
+        output::note(&format!("row {row} has no effect, and is deleted: {}", output::one_line(detail)));
     }
 
     /// Logs one line for each reason of a refusal, and none for retries: the table has the latest reason.

@@ -131,10 +131,15 @@ impl Relay {
 
         // What the hub has responded counts even if a later request fails.
         let sent = sender.send_all(&mut batches).await;
+        let mut ignored = 0;
         for batch in batches {
+            for (row, why) in batch.ignored() {
+                self.monitor.record_ignored(row, why);
+                ignored += 1;
+            }
             batch.finish(table.charset(), &mut changes);
         }
-        self.monitor.record_sent(changes.accepted.len() - sent_earlier);
+        self.monitor.record_sent(changes.accepted.len() - sent_earlier - ignored);
         // Undeleted rows come first in the table, so they are among the accepted ones again unless they are
         // gone.
         if !changes.accepted.is_empty() {

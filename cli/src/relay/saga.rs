@@ -1,32 +1,74 @@
-//! A row that starts a saga, and the request for it.
+//! A row that starts, signals or aborts a saga: the request for it, and what the response means for the row.
 
+use hub_core::error::{Code, code};
+use hub_core::id::SagaId;
 use hub_types::message_input::MessageContext;
 use hyper::HeaderMap;
 use hyper::header::HeaderValue;
-use message_hub_client::{Call, Client, Error, segment};
+use message_hub_client::{Answer, Call, Client, Error, Problem, segment};
 use serde::Deserialize;
-use serde_json::json;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
-use super::entry::{DefaultSender, Refusal, parse_object, with_sender};
+use super::entry::{DefaultSender, Fields, Refusal, parse_object, with_sender};
+
+/// A row with one of these fields is about a saga.
+pub(super) const SAGA_FIELDS: [&str; 3] = ["saga", "saga_signal", "saga_abort"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SagaRow<'a> {
     #[serde(borrow)]
-    saga: &'a RawValue,
+    saga: Option<&'a RawValue>,
+    #[serde(borrow)]
+    saga_signal: Option<&'a RawValue>,
+    #[serde(borrow)]
+    saga_abort: Option<&'a RawValue>,
+    key: Option<String>,
+    saga_id: Option<SagaId>,
     idempotency_key: Option<String>,
 }
 
-/// A request to `POST /sagas`, which is the same in each round.
+/// A request about a saga, which is the same in each round.
 #[derive(Clone, Debug)]
-pub(super) struct SagaStart {
+pub(super) struct SagaRequest {
     pub(super) idempotency_key: String,
     call: Call,
     headers: HeaderMap,
+    /// Whether it is a start whose idempotency key may be meant as the saga's name.
+    may_repeat_name: bool,
 }
 
-impl SagaStart {
+/// What becomes of a row after the hub's response.
+#[derive(Debug)]
+pub(super) enum SagaOutcome {
+    Accepted,
+    /// The row has had no effect, and needs no operator.
+    Ignored(Ignored),
+    /// No saga or step is known that it could be for.
+    Unknown(Problem),
+    /// Like a message that is refused.
+    Refused(Problem),
+}
+
+/// Why a row is done without an effect.
+#[derive(Clone, Debug)]
+pub(super) struct Ignored {
+    /// One of [`IGNORED_REASONS`].
+    pub(super) reason: &'static str,
+    pub(super) detail: String,
+}
+
+/// The values of the label `reason`.
+pub(super) const IGNORED_REASONS: [&str; 5] =
+    [KEY_HELD, COMPENSATED_REPEAT, LATE_SIGNAL, OTHER_SIGNAL, LATE_ABORT];
+const KEY_HELD: &str = "key_held";
+const COMPENSATED_REPEAT: &str = "compensated_repeat";
+const LATE_SIGNAL: &str = "late_signal";
+const OTHER_SIGNAL: &str = "other_signal";
+const LATE_ABORT: &str = "late_abort";
+
+impl SagaRequest {
     pub(super) fn parse(
         text: &str,
         context: &MessageContext,
@@ -34,7 +76,18 @@ impl SagaStart {
     ) -> Result<Self, Refusal> {
         let row: SagaRow<'_> =
             serde_json::from_str(text).map_err(|error| format!("the row of a saga is not valid: {error}"))?;
-        let fields = parse_object(row.saga.get(), "`saga`")?;
+
+        let call = match (row.saga, row.saga_signal, row.saga_abort) {
+            (Some(saga), None, None) => row.start(saga, sender)?,
+            (None, Some(signal), None) => row.operation("signal", signal, sender)?,
+            (None, None, Some(abort)) => row.operation("abort", abort, sender)?,
+            _ => {
+                return Err("the row needs exactly one of `saga`, `saga_signal` and `saga_abort`"
+                    .to_owned()
+                    .into());
+            }
+        };
+        let may_repeat_name = row.saga.is_some() && (row.key.is_none() || row.idempotency_key.is_some());
 
         let key = row.idempotency_key.or_else(|| context.idempotency_key.clone()).unwrap_or_default();
         if key.is_empty() || !key.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
@@ -44,16 +97,124 @@ impl SagaStart {
         }
 
         // In quotes, a key keeps its spaces and its own quotes.
-        let quoted = json!(key).to_string();
-        let call =
-            Call::post("/api/v1/sagas").json(with_sender(row.saga.get(), &fields, sender)?).key(Some(quoted));
-        Ok(Self { idempotency_key: key, call, headers: trace_headers(context) })
+        let call = call.key(Some(json!(key).to_string()));
+        Ok(Self { idempotency_key: key, call, headers: trace_headers(context), may_repeat_name })
     }
 
     /// Asks each node at most once. A refused row has its own backoff, and must not hold up the others.
-    pub(super) async fn send(&self, client: &Client) -> Result<(), Error> {
-        client.one_round().with_headers(self.headers.clone()).send(self.call.clone()).await.map(drop)
+    ///
+    /// # Errors
+    /// The failure is not the row's fault.
+    pub(super) async fn send(&self, client: &Client) -> Result<SagaOutcome, Error> {
+        match client.one_round().with_headers(self.headers.clone()).send(self.call.clone()).await {
+            Ok(response) => self.after_success(&response),
+            // This includes a 403: a token without the scope for sagas still sends messages.
+            Err(Error::Refused(problem)) if problem.status != 401 && problem.status < 500 => {
+                Ok(after_refusal(*problem))
+            }
+            Err(error) => Err(error),
+        }
     }
+
+    fn after_success(&self, response: &Answer) -> Result<SagaOutcome, Error> {
+        #[derive(Deserialize)]
+        struct Saga {
+            id: SagaId,
+            status: String,
+        }
+
+        if !self.may_repeat_name || response.header("idempotent-replayed").is_none() {
+            return Ok(SagaOutcome::Accepted);
+        }
+        let Saga { id, status } = response.json()?;
+        if status != "compensated" {
+            return Ok(SagaOutcome::Accepted);
+        }
+
+        let detail = format!(
+            "its idempotency key is that of the compensated saga {id}, so it starts no other: to try again under the same name, give the saga a `key` in place of the idempotency key"
+        );
+        Ok(SagaOutcome::Ignored(Ignored { reason: COMPENSATED_REPEAT, detail }))
+    }
+}
+
+fn after_refusal(problem: Problem) -> SagaOutcome {
+    let is = |code: Code| problem.code == code.to_string();
+    let member = |name: &str| problem.raw.as_ref().map_or(&Value::Null, |body| &body[name]);
+
+    let reason = if is(code::SAGA_KEY_HELD) && member("saga_compensating") != true {
+        KEY_HELD
+    } else if is(code::SIGNAL_LATE) {
+        LATE_SIGNAL
+    } else if is(code::SIGNAL_CONFLICT) {
+        OTHER_SIGNAL
+    } else if is(code::SAGA_CONFLICT) && problem.message_id.is_none() {
+        // A conflict that names a message passes with the end of that message's attempt.
+        LATE_ABORT
+    } else if is(code::NO_SAGA) || problem.errors.iter().any(|field| field.pointer == "/step") {
+        return SagaOutcome::Unknown(problem);
+    } else {
+        return SagaOutcome::Refused(problem);
+    };
+
+    let saga = member("saga_id").as_str().filter(|_| reason != KEY_HELD).map(|id| format!(" (saga {id})"));
+    let detail =
+        format!("{}{}", problem.detail.as_deref().unwrap_or(&problem.title), saga.unwrap_or_default());
+    SagaOutcome::Ignored(Ignored { reason, detail })
+}
+
+impl SagaRow<'_> {
+    fn start(&self, saga: &RawValue, sender: DefaultSender<'_>) -> Result<Call, Refusal> {
+        if self.saga_id.is_some() {
+            return Err("`saga_id` is only for a signal or an abort: the hub chooses the id"
+                .to_owned()
+                .into());
+        }
+        Ok(Call::post("/api/v1/sagas").json(self.body_with_key("`saga`", saga, sender)?))
+    }
+
+    /// `name` is the last segment of the path.
+    fn operation(&self, name: &str, body: &RawValue, sender: DefaultSender<'_>) -> Result<Call, Refusal> {
+        let field = format!("`saga_{name}`");
+        let Some(id) = self.saga_id else {
+            if self.key.is_none() {
+                return Err(format!("{field} needs `key` or `saga_id` beside it").into());
+            }
+            return Ok(
+                Call::post(format!("/api/v1/sagas/{name}")).json(self.body_with_key(&field, body, sender)?)
+            );
+        };
+
+        // The id needs no sender, and an abort by id takes no body.
+        let mut fields = parse_object(body.get(), &field)?;
+        fields.remove("sender_service");
+        let call = Call::post(format!("/api/v1/sagas/{id}/{name}"));
+        Ok(if fields.is_empty() { call } else { call.json(to_json(&fields)?) })
+    }
+
+    /// The object in `field`, with the row's key and its sender.
+    fn body_with_key(
+        &self,
+        field: &str,
+        body: &RawValue,
+        sender: DefaultSender<'_>,
+    ) -> Result<String, Refusal> {
+        let mut fields = parse_object(body.get(), field)?;
+        if fields.contains_key("key") {
+            return Err(format!("`key` must stand beside {field}, where it orders the row").into());
+        }
+
+        // Without a key, the text stays as it is, so that the hub recognises what an older relay has sent.
+        let Some(key) = &self.key else { return with_sender(body.get(), &fields, sender) };
+        let key = serde_json::value::to_raw_value(key).map_err(|error| error.to_string())?;
+        fields.insert("key".to_owned(), &key);
+        with_sender(&to_json(&fields)?, &fields, sender)
+    }
+}
+
+/// The values keep their text.
+fn to_json(fields: &Fields<'_>) -> Result<String, String> {
+    serde_json::to_string(fields).map_err(|error| error.to_string())
 }
 
 /// As for a message, a damaged trace is left out.
@@ -77,18 +238,18 @@ fn trace_headers(context: &MessageContext) -> HeaderMap {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<SagaStart, Refusal> {
+    fn parse(text: &str) -> Result<SagaRequest, Refusal> {
         let context = MessageContext {
             idempotency_key: Some("row".to_owned()),
             correlation_id: Some("order ä".to_owned()),
             ..MessageContext::default()
         };
-        SagaStart::parse(text, &context, DefaultSender::Named(&"shop".parse().unwrap()))
+        SagaRequest::parse(text, &context, DefaultSender::Named(&"shop".parse().unwrap()))
     }
 
     #[test]
     fn a_saga_gets_the_sender_and_the_key_and_correlation_id_of_its_row() {
-        let SagaStart { call, headers, .. } = parse(r#"{"saga": {"steps": [1.0]}}"#).unwrap();
+        let SagaRequest { call, headers, .. } = parse(r#"{"saga": {"steps": [1.0]}}"#).unwrap();
 
         assert_eq!(call.body.unwrap(), r#"{"sender_service":"shop","steps": [1.0]}"#);
         assert_eq!(call.idempotency_key.unwrap(), r#""row""#);
@@ -103,11 +264,44 @@ mod tests {
     }
 
     #[test]
+    fn a_row_goes_to_the_saga_with_its_id_or_else_to_that_with_its_key() {
+        let id = "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10";
+
+        for (row, path, body) in [
+            (
+                r#"{"saga": {"steps": [1.0]}, "key": "7"}"#,
+                "",
+                r#"{"sender_service":"shop","key":"7","steps":[1.0]}"#,
+            ),
+            (r#"{"saga_abort": {}, "key": "7"}"#, "/abort", r#"{"sender_service":"shop","key":"7"}"#),
+            (
+                r#"{"saga_signal": {"sender_service": "web"}, "key": "7"}"#,
+                "/signal",
+                r#"{"key":"7","sender_service":"web"}"#,
+            ),
+            (
+                r#"{"saga_signal": {"value": 1.0}, "key": "7", "saga_id": "ID"}"#,
+                "/ID/signal",
+                r#"{"value":1.0}"#,
+            ),
+            (r#"{"saga_abort": {"sender_service": "web"}, "saga_id": "ID"}"#, "/ID/abort", ""),
+        ] {
+            let call = parse(&row.replace("ID", id)).unwrap().call;
+
+            assert_eq!(call.path, format!("/api/v1/sagas{path}").replace("ID", id));
+            assert_eq!(call.body.unwrap_or_default(), body);
+        }
+    }
+
+    #[test]
     fn a_row_that_cannot_become_a_request_is_refused_with_the_cause() {
         for (text, cause) in [
             (r#"{"saga": []}"#, "not a JSON object"),
             (r#"{"saga": {}, "ordering_key": "7"}"#, "unknown field `ordering_key`"),
             (r#"{"saga": {}, "idempotency_key": "a\nb"}"#, "ASCII"),
+            (r#"{"saga": {"key": "7"}}"#, "must stand beside `saga`"),
+            (r#"{"saga": {}, "saga_abort": {}}"#, "exactly one"),
+            (r#"{"saga_signal": {"step": "pay"}}"#, "needs `key` or `saga_id`"),
         ] {
             assert!(parse(text).unwrap_err().reason.contains(cause), "{text}");
         }

@@ -16,7 +16,7 @@ use crate::batch_policy::{BATCH_PATH, BatchResponse, atomic_results, may_accept_
 /// A batch that has made progress ends after this time, so that its results are written before the lock
 /// expires.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many sagas are started at a time.
+/// How many rows about sagas are sent at a time.
 const SAGA_CONCURRENCY: usize = 32;
 
 /// How often a node is probed while a round waits for it.
@@ -82,24 +82,20 @@ impl Sender {
         // Sagas come last: they need the control group, and messages may pass without it.
         let deadline = source::instant() + BATCH_TIMEOUT;
         for batch in batches {
-            self.start_sagas(batch, deadline).await?;
+            self.send_saga_rows(batch, deadline).await?;
         }
         Ok(())
     }
 
-    async fn start_sagas(&self, batch: &mut Batch, deadline: Instant) -> Result<(), RoundError> {
-        for rows in batch.saga_groups(SAGA_CONCURRENCY) {
-            let results = join_all(rows.iter().map(|(_, start)| start.send(&self.client))).await;
+    async fn send_saga_rows(&self, batch: &mut Batch, deadline: Instant) -> Result<(), RoundError> {
+        loop {
+            let rows = batch.next_saga_group(SAGA_CONCURRENCY);
+            let results = join_all(rows.iter().map(|(_, request)| request.send(&self.client))).await;
 
             let mut failure = None;
             for ((index, _), result) in rows.iter().zip(results) {
                 match result {
-                    Ok(()) => batch.record(&[*index], vec![None]),
-                    // This includes a 403: a token without the scope for sagas still sends messages. A 5xx is
-                    // not the row's fault.
-                    Err(Error::Refused(problem)) if problem.status != 401 && problem.status < 500 => {
-                        batch.record(&[*index], vec![Some(*problem)])
-                    }
+                    Ok(outcome) => batch.record_saga(*index, outcome),
                     Err(error) => failure = Some(error),
                 }
             }
@@ -107,11 +103,10 @@ impl Sender {
             if let Some(error) = failure {
                 return Err(error.into());
             }
-            if source::instant() > deadline {
-                break;
+            if rows.is_empty() || source::instant() > deadline {
+                return Ok(());
             }
         }
-        Ok(())
     }
 
     async fn send(&self, batch: &mut Batch) -> Result<(), RoundError> {

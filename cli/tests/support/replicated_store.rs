@@ -234,6 +234,10 @@ impl MessageStore for ViaFollower {
         self.other.cancel(id, deadline).await
     }
 
+    async fn cancel_untried(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
+        self.other.cancel_untried(id, deadline).await
+    }
+
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         self.other.replay(id, deadline).await
     }

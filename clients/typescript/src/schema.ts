@@ -1434,7 +1434,7 @@ export interface components {
       /** @description What is wrong, in one sentence. */
       explanation: string;
       /**
-       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `undecided`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `undecided`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
        * @example circuit_breaker
        */
       kind: string;
@@ -2037,8 +2037,12 @@ export interface components {
        * @description When the retry is due.
        */
       retry_at?: string | null;
+      /** @description After an extension: the message's saga waits only for this attempt to end, and then compensates for this cause. Stop the work if you can, and ack or nack the message. */
+      saga_cause?: (string | null) & (components["schemas"]["SagaCause"] | unknown);
       /** @description `delivered` after an ack, `retrying` or `dead_letter` after a nack, `delivering` after an extension. */
       status: string & (components["schemas"]["MessageStatus"] | unknown);
+      /** @description After an ack: what its sender will not get, such as a reply that is too long for a saga. */
+      warnings?: string[];
     };
     /** @description The limit that keeps due messages of a service waiting. */
     LimitedBy: {
@@ -2713,8 +2717,17 @@ export interface components {
        * @description Milliseconds after which a retry may succeed; also sent as `Retry-After`.
        */
       retry_after_ms?: number | null;
+      /** @description Whether the saga that holds the key compensates, or may be about to. The key is then soon free. */
+      saga_compensating?: boolean;
+      /**
+       * Format: uuid
+       * @description The saga that holds the key, or that has refused the signal.
+       */
+      saga_id?: string | null;
       /** @description For a saga that is not shown: whether one with this id is open. Until it is not, a participant must keep its records. */
       saga_open?: boolean | null;
+      /** @description Its state. */
+      saga_status?: (string | null) & (components["schemas"]["SagaStatus"] | unknown);
       /**
        * Format: int32
        * @description The HTTP status.
@@ -3145,8 +3158,14 @@ export interface components {
       replies: {
         [key: string]: unknown;
       };
+      /** @description The values of the signals so far, by step. Only in a saga of which a step waits. */
+      signals?: {
+        [key: string]: unknown;
+      } | null;
       /** @description The name of the step. Recognise a repeat by saga and step: an operator's retry has a new message id. */
       step: string;
+      /** @description Whether this step waits for a signal. Its compensation must then keep a late signal from taking effect. */
+      waits?: boolean;
     };
     /** @description The content of the message that announces the end of a saga. */
     SagaEnd: {
@@ -3178,6 +3197,16 @@ export interface components {
       message_type: string;
     };
     /**
+     * @description The step whose wait is to end.
+     * @example {
+     *       "step": "approve"
+     *     }
+     */
+    SagaExpireInput: {
+      /** @description Its name. */
+      step: string;
+    };
+    /**
      * @description A saga to start. The whole body has at most 64 KiB.
      * @example {
      *       "steps": [
@@ -3202,6 +3231,8 @@ export interface components {
      *     }
      */
     SagaInput: {
+      /** @description Its name among the sagas of its sender, such as `order-7`. A key starts another saga only after its last one was compensated. */
+      key?: string | null;
       on_end?: components["schemas"]["SagaEndInput"] | null;
       /** @description The sender of its messages: the token's own service, which is also the default. */
       sender_service?: string | null;
@@ -3211,7 +3242,7 @@ export interface components {
       tenant?: string | null;
       /**
        * Format: int32
-       * @description The time for all actions before the pivot; default 300. After that, the saga compensates.
+       * @description The time for all actions before the pivot; default 300. After that, the saga compensates. Waits do not count.
        */
       timeout_seconds?: number | null;
     };
@@ -3234,10 +3265,14 @@ export interface components {
        * @description Its id.
        */
       id: string;
-      /** @description The key that it was started with. */
+      /** @description The idempotency key that it was started with. */
       idempotency_key?: string | null;
+      /** @description Its name among the sagas of that service. */
+      key?: string | null;
       /** @description The subject of the token that started it. */
       owner: string;
+      /** @description The service in whose name it runs. */
+      sender_service?: string;
       /** @description Its state. */
       status: string & (components["schemas"]["SagaStatus"] | unknown);
       /** @description The step at which it is, or at which it ended. */
@@ -3251,6 +3286,23 @@ export interface components {
        * @description When it last moved, became stuck, or ended.
        */
       updated_at: string;
+      /**
+       * Format: date-time
+       * @description When its wait times out, while it waits for a signal.
+       */
+      waiting_until?: string | null;
+    };
+    /**
+     * @description Names the newest saga that a service has started with a key.
+     * @example {
+     *       "key": "order-7"
+     *     }
+     */
+    SagaKeyInput: {
+      /** @description The saga's key. */
+      key: string;
+      /** @description The saga's sender; default: the token's own service. */
+      sender_service?: string | null;
     };
     /** @description The action or the compensation of a step. The fields are those of any message. */
     SagaMessageInput: {
@@ -3280,14 +3332,14 @@ export interface components {
     SagaMessageOutcome: "delivered" | "rejected" | "not_sent" | "failed";
     /** @description A message of a saga. The saga keeps this much after the message is deleted. */
     SagaMessageView: {
-      /** @description Its content. Contents and replies are hidden, unless the caller started the saga or has `messages:admin`. */
+      /** @description Its content. Contents and replies are hidden, unless the caller started the saga, manages its sender, or has `messages:admin`. For a saga with a key, any token of its sender sees them. */
       content?: unknown;
       /**
        * Format: date-time
        * @description When the saga decided to send it.
        */
       created_at: string;
-      /** @description Why it was not delivered. */
+      /** @description Why it was not delivered, or why its reply is not kept. */
       error_message?: string | null;
       /**
        * Format: uuid
@@ -3365,6 +3417,61 @@ export interface components {
       step?: string | null;
     };
     /**
+     * @description A signal for the newest saga with a key.
+     * @example {
+     *       "key": "order-7",
+     *       "step": "approve",
+     *       "value": {
+     *         "by": "ada"
+     *       }
+     *     }
+     */
+    SagaSignalByKeyInput: {
+      /** @description The saga's key. */
+      key: string;
+      /** @description A reason, in place of `value`: the saga compensates. */
+      reject?: string | null;
+      /** @description The saga's sender; default: the token's own service. */
+      sender_service?: string | null;
+      /** @description The name of the step. */
+      step: string;
+      /** @description Any JSON of at most 4 KiB; default null. Later steps, compensations and the end message get it in `signals`. */
+      value?: unknown;
+    };
+    /**
+     * @description A signal for a step that waits.
+     * @example {
+     *       "step": "pay",
+     *       "value": {
+     *         "charge": "ch_1"
+     *       }
+     *     }
+     */
+    SagaSignalInput: {
+      /** @description A reason, in place of `value`: the saga compensates. */
+      reject?: string | null;
+      /** @description The name of the step. */
+      step: string;
+      /** @description Any JSON of at most 4 KiB; default null. Later steps, compensations and the end message get it in `signals`. */
+      value?: unknown;
+    };
+    /** @description A signal for a step. */
+    SagaSignalView: {
+      /** @description The caller that sent it. */
+      by: string;
+      /**
+       * Format: date-time
+       * @description When it arrived.
+       */
+      received_at: string;
+      /** @description The reason, if it rejects the step. Hidden likewise. */
+      reject?: string | null;
+      /** @description Whether it rejects the step. */
+      rejects: boolean;
+      /** @description Its value. Hidden like the contents of messages. */
+      value?: unknown;
+    };
+    /**
      * @description The state of a saga.
      * @enum {string}
      */
@@ -3374,17 +3481,17 @@ export interface components {
      * @enum {string}
      */
     SagaStatusFilter: "running" | "compensating" | "stuck" | "completed" | "compensated" | "ended";
-    /** @description A step of a saga. */
+    /** @description A step of a saga. It needs an `action`, a `wait`, or both. */
     SagaStepInput: {
-      /** @description The message that does the step. */
-      action: components["schemas"]["SagaMessageInput"];
+      action?: components["schemas"]["SagaMessageInput"] | null;
       compensation?: components["schemas"]["SagaMessageInput"] | null;
       /** @description Its name, unique within the saga. */
       name: string;
       /** @description The step cannot be undone: once it is done, the saga only goes forward. At most one step is the pivot. */
       pivot?: boolean | null;
-      /** @description The participant: a registered service. */
-      target_service: string;
+      /** @description The participant: a registered service. Required with `action`, and not allowed without it. */
+      target_service?: string | null;
+      wait?: components["schemas"]["SagaWaitInput"] | null;
     };
     /**
      * @description The state of a saga's step.
@@ -3393,6 +3500,7 @@ export interface components {
     SagaStepStatus:
       | "pending"
       | "running"
+      | "waiting"
       | "done"
       | "rejected"
       | "failed"
@@ -3402,10 +3510,11 @@ export interface components {
       | "skipped";
     /** @description A step of a saga. */
     SagaStepView: {
-      /** @description The message type of its action. */
+      /** @description The message type of its action, if it has one. */
       action_type?: string;
       /** @description That of its compensation, if it has one. */
       compensation_type?: string | null;
+      late_signal?: components["schemas"]["SagaSignalView"] | null;
       /** @description The messages that the saga has sent for it, oldest first. */
       messages: components["schemas"]["SagaMessageView"][];
       /** @description Its name. */
@@ -3414,10 +3523,12 @@ export interface components {
       pivot: boolean;
       /** @description The response that has accepted or rejected its action. Null if there is none, or it is empty, longer than 4 KiB, or hidden. */
       reply: unknown;
+      signal?: components["schemas"]["SagaSignalView"] | null;
       /** @description Its state. */
       status: string & (components["schemas"]["SagaStepStatus"] | unknown);
-      /** @description The participant. */
+      /** @description The participant. For a step without an action, the saga's sender. */
       target_service: string;
+      wait?: components["schemas"]["SagaWaitView"] | null;
     };
     /**
      * @description Why a saga needs an operator.
@@ -3426,7 +3537,7 @@ export interface components {
     SagaStuckReason: "pivot_unknown" | "action_failed" | "compensation_failed" | "restored";
     /** @description A saga. */
     SagaView: {
-      /** @description Whether an abort would change its course. */
+      /** @description Whether an abort can change its course. At the pivot, it does only if that has had no attempt. */
       abortable: boolean;
       /** @description Why it compensates, or is about to. */
       cause?: (string | null) & (components["schemas"]["SagaCause"] | unknown);
@@ -3454,7 +3565,7 @@ export interface components {
       erased_at?: string | null;
       /**
        * Format: date-time
-       * @description When its time runs out, while the timeout applies.
+       * @description When its time runs out, while the timeout applies. That of a wait is in `waiting_for`.
        */
       expires_at?: string | null;
       /**
@@ -3462,10 +3573,14 @@ export interface components {
        * @description Its id.
        */
       id: string;
-      /** @description The key that it was started with. */
+      /** @description The idempotency key that it was started with. */
       idempotency_key?: string | null;
+      /** @description Its name among the sagas of that service. */
+      key?: string | null;
       /** @description The subject of the token that started it. */
       owner: string;
+      /** @description The service in whose name it runs. */
+      sender_service?: string;
       /** @description Its state. `completed` and `compensated` are final. */
       status: string & (components["schemas"]["SagaStatus"] | unknown);
       /** @description The step at which it is, until it has ended. */
@@ -3475,6 +3590,34 @@ export interface components {
       /** @description Why it is stuck. */
       stuck_reason?: (string | null) & (components["schemas"]["SagaStuckReason"] | unknown);
       waiting_for?: components["schemas"]["WaitingFor"] | null;
+    };
+    /** @description The wait of a step for its signal. */
+    SagaWaitInput: {
+      /**
+       * Format: int32
+       * @description Counted from the success of the action, or from when a step without one is reached. After that, the saga compensates.
+       */
+      timeout_seconds: number;
+    };
+    /** @description The wait of a step for its signal. */
+    SagaWaitView: {
+      /**
+       * Format: date-time
+       * @description When it began. Absent until then, and if the signal came early.
+       */
+      began_at?: string | null;
+      /** @description Whether its timeout has ended it. */
+      timed_out?: boolean;
+      /**
+       * Format: int32
+       * @description How long it may take.
+       */
+      timeout_seconds: number;
+      /**
+       * Format: date-time
+       * @description When it times out, while the saga waits.
+       */
+      until?: string | null;
     };
     /** @description A run that a caller has started. */
     ScheduleFiredView: {
@@ -4551,7 +4694,8 @@ export interface components {
       | "ordering_key"
       | "fan_out"
       | "backfill"
-      | "operator";
+      | "operator"
+      | "signal";
     /** @description The messages of one sender and one tenant. */
     WaitingFlow: {
       /** @description The sender. */
@@ -4580,7 +4724,7 @@ export interface components {
       action?: string | null;
       /** @description The reason as a sentence. */
       explanation: string;
-      /** @description `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`, `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter). For a participant also `transactions_resume`. */
+      /** @description `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`, `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter). For a participant also `transactions_resume`, and for a saga `operator` and `signal`. */
       reason: string & (components["schemas"]["WaitReason"] | unknown);
       /**
        * Format: date-time

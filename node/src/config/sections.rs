@@ -314,6 +314,15 @@ settings! {
         max_open: u64 = reload "10000",
     }
 
+    /// Limits on the open sagas of the whole cluster, including those that wait for a signal. Each node keeps
+    /// them all in memory. A start above a limit gets 429.
+    sagas: Sagas {
+        /// Limit on their number.
+        max_open: usize = reload "200000",
+        /// Limit on their definitions, replies and signals together; 1MiB to 1GiB.
+        max_open_bytes: ByteSize = reload "256MiB",
+    }
+
     /// How messages are delivered.
     delivery: Delivery {
         /// Retries after the first attempt, 0 to 100, unless the message or its service says otherwise.

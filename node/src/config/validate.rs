@@ -201,6 +201,8 @@ fn check_ranges(config: &Config, validator: &mut Validator<'_>) {
     validator.duration("transactions.timeout", timeout, second, 24 * 3600 * second);
     validator.require(timeout.subsec_nanos() == 0, "transactions.timeout", "must be whole seconds");
     validator.count("transactions.max_open", config.transactions.max_open, 1, 100_000);
+    validator.count("sagas.max_open", wide(config.sagas.max_open), 1, 1_000_000);
+    validator.count("sagas.max_open_bytes", config.sagas.max_open_bytes.0, 1 << 20, 1 << 30);
     validator.count("raft.max_waiting", config.raft.max_waiting.0, 8 << 20, 1 << 40);
     check_built_in_store(config, validator);
 }

@@ -158,6 +158,10 @@ fn options(config: &Config) -> Options {
         retention: config.messages.retention,
         transaction_timeout: config.transactions.timeout,
         max_transactions: config.transactions.max_open,
+        saga_limits: hub_core::saga::Limits {
+            open: config.sagas.max_open,
+            open_bytes: usize::try_from(config.sagas.max_open_bytes.0).unwrap_or(usize::MAX),
+        },
         deadline: config.rest.request_timeout,
         body_timeout: config.rest.body_timeout,
         max_in_flight: config.rest.max_in_flight,

@@ -12,11 +12,13 @@ use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
 use hub_core::message::{Attempt, MAX_REPLY_BYTES, Status, Summary};
 use hub_core::port::{AckOutcome, Consistency};
-use hub_types::consumer::{AttemptAck, LeaseView};
+use hub_core::saga;
+use hub_types::consumer::AttemptAck;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::audit::ConsumerAudit;
+use super::view::LeaseView;
 use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
 use crate::extract::{Params, message_id, read_body, read_optional_body};
 use crate::hub::Hub;
@@ -95,8 +97,15 @@ pub(super) async fn ack(
         let detail = format!("must be at most {MAX_REPLY_BYTES} bytes");
         return Err(Problem::fields(vec![FieldError::too_large("/reply", detail)]));
     }
+
+    // After the ack, the saga soon has another message.
+    let is_lost = reply.is_some_and(|reply| reply.get().len() > saga::MAX_REPLY_BYTES)
+        && hub.view.with(|state| state.sagas.by_message().contains_key(&message));
+    let warnings = if is_lost { vec![saga::LONG_REPLY_ERROR] } else { Vec::new() };
+
     let ack = Ack { message, attempt, reply: reply.map(|reply| reply.get().into()), reply_dropped };
-    ack_all(&hub, &change, vec![ack]).await?.pop().unwrap_or_else(|| Err(Problem::internal())).map(Json)
+    let view = ack_all(&hub, &change, vec![ack]).await?.pop().ok_or_else(Problem::internal)??;
+    Ok(Json(LeaseView { warnings, ..view }))
 }
 
 /// The result for one message of a batch of acks: delivered, or its problem.
@@ -201,9 +210,7 @@ fn with_kept_reply(ack: Ack, summary: &Summary) -> Ack {
 
 fn ack_view(id: MessageId, outcome: AckOutcome) -> Result<LeaseView, Problem> {
     match outcome {
-        AckOutcome::Delivered | AckOutcome::Repeated => {
-            Ok(LeaseView { id, status: Status::Delivered.into(), retry_at: None, lease_until: None })
-        }
+        AckOutcome::Delivered | AckOutcome::Repeated => Ok(LeaseView::new(id, Status::Delivered)),
         AckOutcome::Conflict(status) if status.is_open() => {
             let detail = format!("the message is {status}, and nobody has received it yet");
             Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_status(status.as_str()))

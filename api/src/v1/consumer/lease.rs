@@ -14,10 +14,12 @@ use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Summary};
 use hub_core::port::Consistency;
-use hub_types::consumer::{ExtendInput, LeaseView, NackInput};
+use hub_core::saga::Cause;
+use hub_types::consumer::{ExtendInput, NackInput};
 use utoipa::ToSchema;
 
 use super::audit::ConsumerAudit;
+use super::view::LeaseView;
 use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
 use crate::extract::{Caller, Params, message_id, read_optional_body};
 use crate::hub::Hub;
@@ -75,7 +77,7 @@ pub(super) async fn nack(
 
     let audit = ConsumerAudit::new(&hub, &change, "message.nack", [(id, &summary.target)]);
     let (status, retry_at) = audit.around(work).await?;
-    Ok(Json(LeaseView { id, status: status.into(), retry_at, lease_until: None }))
+    Ok(Json(LeaseView { retry_at, ..LeaseView::new(id, status) }))
 }
 
 /// A lease under which no work was begun.
@@ -127,7 +129,8 @@ pub(super) async fn release(
 /// Extend a lease
 ///
 /// Sets the end of the lease on a pulled or deferred message. It can be extended again and again. 409 says
-/// that the attempt has ended already: stop the work, or finish it and acknowledge the message.
+/// that the attempt has ended already: stop the work, or finish it and acknowledge the message. With
+/// `saga_cause`, the lease is extended, but the message's saga no longer needs the work.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/{id}/extend",
@@ -159,7 +162,13 @@ pub(super) async fn extend(
 
     let audit = ConsumerAudit::new(&hub, &change, "message.extend", [(id, &summary.target)]);
     audit.around(settle(&hub, lease.extend(until), deadline)).await?;
-    Ok(Json(LeaseView { id, status: Status::Delivering.into(), retry_at: None, lease_until: Some(until) }))
+
+    let cause = hub.view.with(|state| state.sagas.by_message().get(&id)?.interruption(hub.clock.now()));
+    Ok(Json(LeaseView {
+        lease_until: Some(until),
+        saga_cause: cause.map(Cause::as_str),
+        ..LeaseView::new(id, Status::Delivering)
+    }))
 }
 
 fn read_attempt(reader: &mut Reader<'_, '_, '_>) -> u32 {

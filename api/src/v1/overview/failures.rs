@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hub_core::control::State;
 use hub_core::id::ServiceName;
 use hub_core::message::{Filter, Record, Status};
 use hub_core::port::{Backlog, StoreError};
 
 use super::MAX_RETRYING_SERVICES;
-use super::findings::{Finding, retries_finding, stuck_sagas};
+use super::findings::{Finding, retries_finding};
 use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::v1::severity::Severity;
@@ -45,20 +44,12 @@ pub(super) async fn retry_findings(
     retries
 }
 
-/// Adds the last error to the first findings about dead letters and open breakers, and the target's reason to
-/// a stuck saga.
+/// Adds the last error to the first findings about dead letters and open breakers.
 pub(super) async fn add_causes(
     hub: &Hub,
     caller: &Caller,
-    state: &State,
     findings: &mut [Finding],
 ) -> Result<(), StoreError> {
-    if let Some(finding) = findings.iter_mut().find(|finding| finding.kind == "sagas_stuck")
-        && let Some(saga) = stuck_sagas(state).next()
-    {
-        append_target_reason(hub, caller, saga.current.message, &mut finding.explanation).await;
-    }
-
     let failing = findings.iter_mut().filter_map(|finding| match (&*finding.kind, finding.severity) {
         ("dead_letters", _) => Some((finding, Status::DeadLetter)),
         ("circuit_breaker", Severity::Critical) => Some((finding, Status::Retrying)),

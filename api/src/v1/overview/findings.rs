@@ -11,7 +11,6 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{self, BlockedKeyCount};
 use hub_core::port::{Backlog, BacklogLimits, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
 use hub_core::registry::{CheckKind, DeliveryMode, Health, Instance, Pause, PauseCause, Service};
-use hub_core::saga::Saga;
 use hub_core::schedule::Run;
 use hub_core::stats::{Bottlenecks, Outboxes};
 use hub_core::time::Timestamp;
@@ -26,7 +25,6 @@ use crate::enums::ServiceStatus;
 use crate::v1::limited_by::LimitedBy;
 use crate::v1::message::{WaitingFor, forced_open, service_blocker};
 use crate::v1::ownership::Reach;
-use crate::v1::saga::explain_stuck;
 use crate::v1::service::service_status;
 use crate::v1::severity::Severity;
 use crate::v1::stats::OutboxView;
@@ -38,7 +36,7 @@ const SLOW_THRESHOLD: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Finding {
     /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`,
-    /// `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `dead_letters`,
+    /// `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`, `dead_letters`,
     /// `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`,
     /// `outbox`, `refused`, `undecided`, `unknown_transactions`, or what messages wait for: `cluster_resume`,
     /// `registration`, `service_resume`, `instance` or `circuit_breaker`.
@@ -169,7 +167,6 @@ pub(super) fn find(inputs: &Inputs<'_>) -> Vec<Finding> {
     found.extend(data_loss_finding(inputs.state));
     found.extend(pause_finding(inputs.state));
     found.extend(stuck_transactions_finding(inputs.state));
-    found.extend(stuck_sagas_finding(inputs.state));
     // A restored cluster delivers nothing to anybody, which is one finding.
     let restore_hold = inputs.state.restore_hold.is_some();
     let unregistered = inputs.backlogs.keys().filter(|name| !inputs.state.services.contains_key(*name));
@@ -380,27 +377,6 @@ fn stuck_transactions_finding(state: &State) -> Option<Finding> {
     let finding =
         Finding::new("transactions_stuck", Severity::Critical, explanation, &command::transactions_stuck());
     Some(Finding { since: Some(first.created_at), ..finding })
-}
-
-/// The oldest first.
-pub(super) fn stuck_sagas(state: &State) -> impl Iterator<Item = &Saga> {
-    state.sagas.open().values().map(AsRef::as_ref).filter(|saga| saga.stuck_reason().is_some())
-}
-
-fn stuck_sagas_finding(state: &State) -> Option<Finding> {
-    let mut stuck = stuck_sagas(state);
-    let first = stuck.next()?;
-    let why = explain_stuck(first)?;
-    let (explanation, command) = match stuck.count() {
-        0 => (format!("a saga is stuck: {why}"), command::sagas_get(first.id)),
-        others => {
-            (format!("{} sagas are stuck; in the oldest, {why}", others + 1), command::sagas_list("stuck"))
-        }
-    };
-    Some(Finding {
-        since: Some(first.updated_at),
-        ..Finding::new("sagas_stuck", Severity::Critical, explanation, &command)
-    })
 }
 
 /// Why the open messages of a service are not delivered.

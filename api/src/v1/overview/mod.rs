@@ -5,6 +5,7 @@ mod access;
 mod failures;
 mod findings;
 mod refusals;
+mod sagas;
 mod shared_limits;
 mod undecided;
 mod unknown_transactions;
@@ -148,11 +149,12 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     }
 
     findings.retain(|finding| finding.is_within(reach));
+    findings.extend(sagas::findings(&hub, &caller, reach, &control.state, messages.is_some()).await);
     sort(&mut findings);
     let findings_total = findings.len();
     findings.truncate(MAX_FINDINGS);
     if messages.is_some()
-        && let Err(error) = failures::add_causes(&hub, &caller, &control.state, &mut findings).await
+        && let Err(error) = failures::add_causes(&hub, &caller, &mut findings).await
     {
         tracing::debug!(%error, "the overview lacks the last errors");
     }

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use hub_core::error::FieldError;
 use hub_core::id::{ServiceName, StepName};
-use hub_core::message::{Fingerprint, MessageInput, Template, check_tenant};
-use hub_core::saga::{Definition, MAX_STEPS, MAX_TIMEOUT_S, Step};
+use hub_core::message::{Fingerprint, MessageInput, Template, check_tenant, is_ordering_key};
+use hub_core::saga::{Definition, MAX_STEPS, MAX_TIMEOUT_S, MAX_WAIT_S, Saga, Step};
 use hub_types::enums::SagaResolution;
 use hub_types::resolve::SagaResolveInput;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use crate::extract::bad_field;
+use crate::extract::{Caller, bad_field};
 use crate::json::{self, Reader, shape_of};
 use crate::problem::Problem;
 use crate::v1::admission::Admission;
@@ -33,7 +33,12 @@ pub(super) struct SagaInput<'a> {
     /// The sender of its messages: the token's own service, which is also the default.
     #[schema(value_type = Option<String>, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
     sender_service: Option<ServiceName>,
-    /// The time for all actions before the pivot; default 300. After that, the saga compensates.
+    /// Its name among the sagas of its sender, such as `order-7`. A key starts another saga only after its last
+    /// one was compensated.
+    #[schema(min_length = 1, max_length = 128)]
+    key: Option<String>,
+    /// The time for all actions before the pivot; default 300. After that, the saga compensates. Waits do not
+    /// count.
     #[schema(minimum = 1, maximum = 604_800)]
     timeout_seconds: Option<u32>,
     /// The steps, in order.
@@ -58,23 +63,81 @@ struct SagaEndInput<'a> {
     context: Option<&'a RawValue>,
 }
 
-/// A step of a saga.
+/// A step of a saga. It needs an `action`, a `wait`, or both.
 #[derive(ToSchema)]
 struct SagaStepInput<'a> {
     /// Its name, unique within the saga.
     #[schema(value_type = String, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
     name: StepName,
-    /// The participant: a registered service.
-    #[schema(value_type = String, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
-    target_service: ServiceName,
+    /// The participant: a registered service. Required with `action`, and not allowed without it.
+    #[schema(value_type = Option<String>, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
+    target_service: Option<ServiceName>,
     /// The message that does the step.
-    #[schema(value_type = SagaMessageInput)]
-    action: &'a RawValue,
+    #[schema(value_type = Option<SagaMessageInput>)]
+    action: Option<&'a RawValue>,
     /// The message that undoes it. Not allowed for the pivot and later steps.
     #[schema(value_type = Option<SagaMessageInput>)]
     compensation: Option<&'a RawValue>,
     /// The step cannot be undone: once it is done, the saga only goes forward. At most one step is the pivot.
     pivot: Option<bool>,
+    /// The step is done only when its signal has come, too. Not allowed for the pivot and later steps.
+    wait: Option<SagaWaitInput>,
+}
+
+/// The wait of a step for its signal.
+#[derive(ToSchema)]
+struct SagaWaitInput {
+    /// Counted from the success of the action, or from when a step without one is reached. After that, the
+    /// saga compensates.
+    #[schema(minimum = 1, maximum = 7_776_000)]
+    timeout_seconds: u32,
+}
+
+/// Names the newest saga that a service has started with a key.
+#[derive(ToSchema)]
+#[schema(as = SagaKeyInput, example = json!({"key": "order-7"}))]
+pub(super) struct SagaKey {
+    /// The saga's sender; default: the token's own service.
+    #[schema(value_type = Option<String>, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
+    sender_service: Option<ServiceName>,
+    /// The saga's key.
+    #[schema(min_length = 1, max_length = 128)]
+    pub(super) key: String,
+}
+
+impl SagaKey {
+    pub(super) fn read(reader: &mut Reader<'_, '_, '_>) -> Self {
+        Self {
+            sender_service: reader.parsed("sender_service"),
+            key: reader.required("key", read_key).unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn sender<'a>(&'a self, caller: &'a Caller) -> Result<&'a ServiceName, Problem> {
+        self.sender_service.as_ref().or(caller.0.service.as_ref()).ok_or_else(no_sender)
+    }
+}
+
+fn no_sender() -> Problem {
+    bad_field("/sender_service", "is required: the token speaks for no service")
+}
+
+fn read_key(reader: &mut Reader<'_, '_, '_>, name: &str) -> Option<String> {
+    let key = reader.string(name)?;
+    if !is_ordering_key(&key) {
+        reader.invalid(name, "must be 1 to 128 characters, none of them a control character");
+    }
+    Some(key)
+}
+
+/// The step that a request names in `step`, with its index. It must be one that waits.
+pub(super) fn waiting_step<'a>(saga: &'a Saga, name: &StepName) -> Result<(usize, &'a Step), Problem> {
+    saga.definition.waiting_step(name).ok_or_else(|| {
+        let waiting = saga.definition.steps.iter().filter(|step| step.wait_s.is_some());
+        let names: Vec<&str> = waiting.map(|step| step.name.as_str()).collect();
+        let choice = if names.is_empty() { "it has none".to_owned() } else { names.join(", ") };
+        bad_field("/step", format!("must be a step of the saga that waits for a signal: {choice}"))
+    })
 }
 
 /// The action or the compensation of a step. The fields are those of any message.
@@ -106,6 +169,7 @@ impl<'a> SagaInput<'a> {
         };
         json::read_valid(body, |reader| Self {
             sender_service: reader.parsed("sender_service"),
+            key: read_key(reader, "key"),
             tenant: reader.string("tenant"),
             timeout_seconds: reader.number("timeout_seconds", 1, MAX_TIMEOUT_S),
             steps: reader.required("steps", read_steps).unwrap_or_default(),
@@ -120,12 +184,10 @@ impl<'a> SagaInput<'a> {
     pub(super) async fn admit(
         self,
         admission: &Admission<'_>,
-        key: Option<(Arc<str>, Fingerprint)>,
+        idempotency_key: Option<(Arc<str>, Fingerprint)>,
     ) -> Result<Definition, Problem> {
         let caller = &admission.caller.0;
-        let sender = self.sender_service.or_else(|| caller.service.clone());
-        let sender = sender
-            .ok_or_else(|| bad_field("/sender_service", "is required: the token speaks for no service"))?;
+        let sender = self.sender_service.or_else(|| caller.service.clone()).ok_or_else(no_sender)?;
         admission.caller.require_sender(&sender)?;
         if let Some(tenant) = &self.tenant {
             check_tenant(tenant).map_err(|detail| bad_field("/tenant", detail))?;
@@ -145,7 +207,8 @@ impl<'a> SagaInput<'a> {
 
         let mut definition = Definition {
             owner: caller.subject.as_str().into(),
-            key,
+            idempotency_key,
+            key: self.key.map(Arc::from),
             timeout_s: self.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_S),
             steps,
             on_end,
@@ -164,12 +227,26 @@ impl<'a> SagaInput<'a> {
 impl<'a> SagaStepInput<'a> {
     fn read(mut reader: Reader<'a, '_, '_>) -> Option<Self> {
         let name = reader.required("name", Reader::parsed);
-        let target_service = reader.required("target_service", Reader::parsed);
-        let action = reader.required("action", Reader::value);
+        let wait = reader.object("wait", |reader| SagaWaitInput {
+            timeout_seconds: reader.required_number("timeout_seconds", 1, MAX_WAIT_S).unwrap_or_default(),
+        });
+        let action =
+            if wait.is_some() { reader.value("action") } else { reader.required("action", Reader::value) };
+        let target_service = if wait.is_some() && action.is_none() {
+            if reader.value("target_service").is_some() {
+                reader.invalid(
+                    "target_service",
+                    "is not allowed without `action`: such a step waits for the sender's signal",
+                );
+            }
+            None
+        } else {
+            reader.required("target_service", Reader::parsed)
+        };
         let compensation = reader.value("compensation");
         let pivot = reader.typed("pivot", "true or false");
         reader.finish();
-        Some(Self { name: name?, target_service: target_service?, action: action?, compensation, pivot })
+        Some(Self { name: name?, target_service, action, compensation, pivot, wait })
     }
 
     /// The result counts only if `errors` stays empty.
@@ -179,7 +256,25 @@ impl<'a> SagaStepInput<'a> {
         sender: &ServiceName,
         errors: &mut Vec<FieldError>,
     ) -> Result<Option<Step>, Problem> {
-        let target = &self.target_service;
+        let step = Step {
+            name: self.name.clone(),
+            target: self.target_service.as_ref().unwrap_or(sender).clone(),
+            action: None,
+            compensation: None,
+            is_pivot: self.pivot.unwrap_or(false),
+            wait_s: self.wait.as_ref().map(|wait| wait.timeout_seconds),
+        };
+        let Some(action) = self.action else {
+            if self.compensation.is_some() {
+                errors.push(FieldError::invalid(
+                    "/compensation",
+                    "has nothing to undo: the step has no action",
+                ));
+            }
+            return Ok(Some(step));
+        };
+
+        let target = &step.target;
         let obstacle = match admission.hub.target(target, admission.deadline).await? {
             Some(service) => service
                 .is_topic()
@@ -199,20 +294,14 @@ impl<'a> SagaStepInput<'a> {
                 .map_err(|found| errors.extend(found.into_iter().map(|error| error.with_prefix(pointer))))
                 .ok()
         };
-        let action =
-            valid("/action", admission.admit_template(self.action, &MESSAGE_FIELDS, complete).await?);
+        let action = valid("/action", admission.admit_template(action, &MESSAGE_FIELDS, complete).await?);
         let compensation = match self.compensation {
             Some(message) => {
                 valid("/compensation", admission.admit_template(message, &MESSAGE_FIELDS, complete).await?)
             }
             None => None,
         };
-        Ok(action.map(|action| Step {
-            name: self.name.clone(),
-            action,
-            compensation,
-            is_pivot: self.pivot.unwrap_or(false),
-        }))
+        Ok(action.is_some().then_some(Step { action, compensation, ..step }))
     }
 }
 

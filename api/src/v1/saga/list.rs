@@ -1,6 +1,6 @@
 //! Lists sagas: the open ones from the control state, and others by a search that includes the archive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,13 +9,14 @@ use axum::extract::State;
 use axum::response::Response;
 use hub_core::access::Scope;
 use hub_core::control::{ArchiveRow, saga_from_bytes};
-use hub_core::id::{MessageId, SagaId};
+use hub_core::id::{MessageId, SagaId, ServiceName};
 use hub_core::port::StoreError;
 use hub_core::saga::{Saga, Sagas, Status};
 use hub_core::time::Timestamp;
 use uuid::Version;
 
-use super::lookup::{FoundSaga, is_visible};
+use super::lookup::{FoundSaga, archive, find_saga};
+use super::rights::is_visible;
 use super::view::{SagaItem, SagaPage};
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
@@ -38,7 +39,10 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 struct SagaFilter {
     status: Option<String>,
     owner: Option<String>,
+    idempotency_key: Option<String>,
     key: Option<String>,
+    sender: Option<ServiceName>,
+    is_waiting: bool,
 }
 
 impl SagaFilter {
@@ -47,13 +51,20 @@ impl SagaFilter {
         if status.as_deref().is_some_and(|status| !STATUSES.contains(&status)) {
             params.invalid(format!("`status` must be {}", one_of(STATUSES)));
         }
-        Self { status, owner: params.text("owner"), key: params.text("idempotency_key") }
+        Self {
+            status,
+            owner: params.text("owner"),
+            idempotency_key: params.text("idempotency_key"),
+            key: params.text("key"),
+            sender: params.parsed("sender_service", "the name of a service"),
+            is_waiting: params.flag("waiting"),
+        }
     }
 
     fn is_for_open_sagas(&self) -> bool {
         match self.status.as_deref() {
             Some(status) => Status::OPEN.map(Status::as_str).contains(&status),
-            None => self.key.is_none(),
+            None => self.idempotency_key.is_none(),
         }
     }
 
@@ -63,19 +74,22 @@ impl SagaFilter {
             Some(status) => status == saga.status().as_str(),
             None => true,
         };
-        let key = saga.definition.key.as_ref().map(|(key, _)| &**key);
+        let idempotency_key = saga.definition.idempotency_key.as_ref().map(|(key, _)| &**key);
 
         has_status
             && is_visible(caller, saga)
             && self.owner.as_deref().is_none_or(|owner| *owner == *saga.definition.owner)
-            && self.key.as_deref().is_none_or(|wanted| key == Some(wanted))
+            && self.idempotency_key.as_deref().is_none_or(|wanted| idempotency_key == Some(wanted))
+            && (self.key.is_none() || self.key.as_deref() == saga.definition.key.as_deref())
+            && (self.sender.is_none() || self.sender.as_ref() == saga.definition.sender())
+            && (!self.is_waiting || saga.has_open_wait())
     }
 
-    /// The owner and the key, if only one saga can match.
+    /// The owner and the idempotency key, if only one saga can match.
     fn unique_key<'a>(&'a self, caller: &'a Caller) -> Option<(&'a str, &'a str)> {
-        let sees_all = caller.0.has_scope(Scope::ClusterAdmin);
-        let owner = if sees_all { self.owner.as_deref()? } else { caller.0.subject.as_str() };
-        Some((owner, self.key.as_deref()?))
+        let sees_others = caller.0.has_scope(Scope::ClusterAdmin) || caller.is_manager();
+        let owner = if sees_others { self.owner.as_deref()? } else { caller.0.subject.as_str() };
+        Some((owner, self.idempotency_key.as_deref()?))
     }
 }
 
@@ -88,9 +102,9 @@ struct FoundSagas {
 
 /// List sagas
 ///
-/// The open ones, oldest first. With a final `status` or an `idempotency_key`, also those that have ended in
-/// the last 7 days, newest first. Such a page may be short although more follow: see `searched_to`. Without
-/// `cluster:admin`: those that the caller started.
+/// The open ones, oldest first. With a final `status`, a `key` or an `idempotency_key`, also those that have
+/// ended in the last 7 days, newest first. Such a page may be short although more follow: see `searched_to`.
+/// Without `cluster:admin`: those that the caller may read.
 #[utoipa::path(
     get,
     path = "/api/v1/sagas",
@@ -98,8 +112,11 @@ struct FoundSagas {
     tag = "sagas",
     params(
         ("status" = Option<crate::enums::SagaStatusFilter>, Query, description = "In this state. `ended`: `completed` or `compensated`."),
-        ("idempotency_key" = Option<String>, Query, description = "Started with this key, whether open or ended."),
-        ("owner" = Option<String>, Query, description = "Started by a token with this subject. With it, a key is found without a search."),
+        ("key" = Option<String>, Query, description = "With this key, whether open or ended. Needs no search."),
+        ("sender_service" = Option<String>, Query, description = "Of this sender."),
+        ("waiting" = Option<bool>, Query, description = "Only those that wait for a signal, or did when a restore stopped them."),
+        ("idempotency_key" = Option<String>, Query, description = "Started with this idempotency key, whether open or ended."),
+        ("owner" = Option<String>, Query, description = "Started by a token with this subject. With it, an idempotency key is found without a search."),
         ("limit" = Option<u32>, Query, description = "1 to 1,000; default 100.", minimum = 1, maximum = 1000),
         ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page."),
         ConsistencyParam,
@@ -111,7 +128,7 @@ pub(super) async fn list(
     caller: Caller,
     mut params: Params,
 ) -> Result<Response, Problem> {
-    caller.require_any(&SCOPES)?;
+    caller.reach(&SCOPES)?;
     let consistency = params.consistency();
     let pager = Pager::<SagaId>::from_params(&mut params);
     let filter = SagaFilter::from_params(&mut params);
@@ -119,12 +136,15 @@ pub(super) async fn list(
 
     let control_read = read(&hub, consistency).await?;
     let table = &control_read.state.sagas;
-    let found = if filter.is_for_open_sagas() {
+    let found = if let Some(key) = &filter.key {
+        with_key(&hub, &caller, table, key, &filter, &pager).await?
+    } else if filter.is_for_open_sagas() {
         let matching = table.open().range(pager.range()).filter(|(_, saga)| filter.matches(&caller, saga));
         let (sagas, next_cursor) = pager.take(matching.map(|(id, saga)| (id, Arc::clone(saga))));
         FoundSagas { sagas, next_cursor, searched_to: None }
     } else if let Some((owner, key)) = filter.unique_key(&caller) {
-        let saga = FoundSaga::by_key(&hub, owner, key, hub.deadline()).await?.map(|found| found.saga);
+        let saga =
+            FoundSaga::by_idempotency_key(&hub, owner, key, hub.deadline()).await?.map(|found| found.saga);
         let sagas = saga.into_iter().filter(|saga| filter.matches(&caller, saga)).collect();
         FoundSagas { sagas, ..FoundSagas::default() }
     } else {
@@ -134,6 +154,35 @@ pub(super) async fn list(
     let items = found.sagas.iter().map(|saga| SagaItem::from(&**saga)).collect();
     let page = SagaPage { items, next_cursor: found.next_cursor, searched_to: found.searched_to };
     Ok(control_read.respond(&hub, Json(page)))
+}
+
+/// The newest sagas with this key that match.
+async fn with_key(
+    hub: &Hub,
+    caller: &Caller,
+    table: &Sagas,
+    key: &str,
+    filter: &SagaFilter,
+    pager: &Pager<SagaId>,
+) -> Result<FoundSagas, Problem> {
+    let deadline = hub.deadline();
+    let archived =
+        hub.store_call(deadline, archive(hub, deadline).ids_with_key(key, filter.sender.as_ref())).await;
+    let mut ids: BTreeSet<SagaId> = archived.map_err(read_problem)?.into_iter().collect();
+    ids.extend(table.with_key(key).map(|saga| saga.id));
+
+    // One more than fits shows that there is another page.
+    let mut sagas = Vec::new();
+    for id in ids.into_iter().rev().filter(|id| pager.after.is_none_or(|after| *id < after)) {
+        let saga = find_saga(hub, table, id, deadline).await?;
+        sagas.extend(saga.filter(|saga| filter.matches(caller, saga)).map(|saga| (id, saga)));
+        if sagas.len() > pager.limit {
+            break;
+        }
+    }
+
+    let (sagas, next_cursor) = pager.take(sagas.into_iter());
+    Ok(FoundSagas { sagas, next_cursor, searched_to: None })
 }
 
 /// The newest sagas that match. `table` was read before the archive, so no saga is missing from both.

@@ -9,23 +9,26 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use hub_core::access::Scope;
-use hub_core::control::Reply;
-use hub_core::id::SagaId;
+use hub_core::control::{Reply, SagaArchive, State};
+use hub_core::error::code;
+use hub_core::id::{SagaId, ServiceName};
 use hub_core::port::Consistency;
 use hub_core::saga::{Refused, Saga, Sagas};
 
+use super::input::SagaKey;
+use super::rights::{is_visible, sees_contents};
 use super::view::SagaView;
-use crate::extract::{Caller, bad_path};
+use crate::extract::{Caller, bad_path, idempotency_key};
 use crate::hub::Hub;
 use crate::long_poll::LongPoll;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
-use crate::v1::control::{ChangeResult, set_revision_headers, unexpected_reply};
+use crate::v1::control::{ChangeRequest, ChangeResult, set_revision_headers, unexpected_reply};
 use crate::v1::target_reason::append_target_reason;
 
 /// Only for a step that takes longer is its message read, so that a start costs no read of the store.
 const DELAYED_AFTER: Duration = Duration::from_millis(500);
+const LATE_SIGNALS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A saga, and the state that it was read from.
 pub(super) struct FoundSaga {
@@ -42,12 +45,21 @@ impl FoundSaga {
         id: &str,
         consistency: Consistency,
     ) -> Result<Self, Problem> {
-        let id = saga_id(id)?;
+        Self::by_id_if(hub, saga_id(id)?, consistency, |saga| is_visible(caller, saga)).await
+    }
+
+    /// The same for a caller whose right to see it `is_shown` decides.
+    pub(super) async fn by_id_if(
+        hub: &Hub,
+        id: SagaId,
+        consistency: Consistency,
+        is_shown: impl Fn(&Saga) -> bool,
+    ) -> Result<Self, Problem> {
         let deadline = hub.deadline();
         let state = hub.read_control(consistency == Consistency::Linearizable, deadline).await?;
         let saga = find_saga(hub, &state.sagas, id, deadline).await?;
 
-        let Some(saga) = saga.filter(|saga| is_visible(caller, saga)) else {
+        let Some(saga) = saga.filter(|saga| is_shown(saga)) else {
             let is_open =
                 (consistency == Consistency::Linearizable).then(|| state.sagas.open().contains_key(&id));
             return Err(Problem::from(Refused::Missing).saga_open(is_open));
@@ -56,14 +68,14 @@ impl FoundSaga {
     }
 
     /// The saga that `owner` started with this idempotency key, if any.
-    pub(super) async fn by_key(
+    pub(super) async fn by_idempotency_key(
         hub: &Hub,
         owner: &str,
         key: &str,
         deadline: Instant,
     ) -> Result<Option<Self>, Problem> {
         let state = hub.read_control(true, deadline).await?;
-        let saga = match state.sagas.get_by_key(owner, key) {
+        let saga = match state.sagas.get_by_idempotency_key(owner, key) {
             Some(saga) => Some(Arc::clone(saga)),
             None => hub
                 .store_call(deadline, hub.transactions.archived_saga_by_key(owner, key, deadline))
@@ -72,6 +84,58 @@ impl FoundSaga {
                 .map(Arc::new),
         };
         Ok(saga.map(|saga| Self { saga, revision: state.revision, consistency: Consistency::Linearizable }))
+    }
+
+    /// The newest saga of this sender with this key, if any.
+    pub(super) async fn newest_with_key(
+        hub: &Hub,
+        sender: &ServiceName,
+        key: &str,
+        deadline: Instant,
+    ) -> Result<Option<Self>, Problem> {
+        let state = hub.read_control(true, deadline).await?;
+        let mut newest = state.sagas.newest_with_key(sender, key).cloned();
+
+        if newest.as_ref().is_none_or(|saga| saga.ended_at().is_some()) {
+            let archived =
+                hub.store_call(deadline, archive(hub, deadline).newest_with_key(sender, key)).await;
+            let archived = archived.map_err(read_problem)?.map(Arc::new);
+            newest = archived.into_iter().chain(newest).max_by_key(|saga| saga.created_at);
+        }
+        Ok(newest.map(|saga| Self { saga, revision: state.revision, consistency: Consistency::Linearizable }))
+    }
+
+    /// The saga that a signal or an abort by key is for: the key's newest, or the one that a request with the
+    /// same idempotency key has met. `purpose` tells apart the requests that share an idempotency key.
+    pub(super) async fn by_key(
+        hub: &Hub,
+        change: &ChangeRequest,
+        key: &SagaKey,
+        purpose: &str,
+        is_shown: impl Fn(&Saga) -> bool,
+    ) -> Result<Self, Problem> {
+        let request_key = idempotency_key(&change.headers)?;
+        let sender = key.sender(&change.caller)?;
+        let deadline = hub.deadline();
+
+        let newest = Self::newest_with_key(hub, sender, &key.key, deadline).await?;
+        let newest = newest.filter(|found| is_shown(&found.saga)).ok_or_else(|| {
+            Problem::new(
+                code::NO_SAGA,
+                format!("{sender} has no saga with this key, or it is not yours to see"),
+            )
+        })?;
+        let Some(request_key) = request_key else { return Ok(newest) };
+
+        // The binding is durable before the request takes effect, so no repeat can find it missing.
+        let request = [sender.as_str(), &key.key, purpose, &request_key];
+        let bound = hub
+            .store_call(deadline, archive(hub, deadline).bind(&request, newest.saga.id, hub.clock.now()))
+            .await?;
+        if bound == newest.saga.id {
+            return Ok(newest);
+        }
+        Self::by_id_if(hub, bound, Consistency::Linearizable, is_shown).await
     }
 
     pub(super) fn from_change(changed: ChangeResult) -> Result<Self, Problem> {
@@ -94,6 +158,29 @@ impl FoundSaga {
             () = long_poll.over() => {}
             () = hub.transaction_notifier.wait_for_saga(self.saga.id, self.revision) => {}
         }
+        self.refresh(hub);
+    }
+
+    /// Waits until the leader has decided about an abort at the pivot, or the time is over.
+    pub(super) async fn wait_for_abort(&mut self, hub: &Hub, limit: Duration) {
+        if !self.saga.is_abort_pending {
+            return;
+        }
+        let is_decided = |state: &State| {
+            state.revision >= self.revision
+                && state.sagas.get(self.saga.id).is_none_or(|saga| !saga.is_abort_pending)
+        };
+
+        // Either way, the saga then shows how far it has got.
+        let mut states = hub.view.subscribe();
+        tokio::select! {
+            _ = states.wait_for(is_decided) => {}
+            () = tokio::time::sleep(limit) => {}
+        }
+        self.refresh(hub);
+    }
+
+    fn refresh(&mut self, hub: &Hub) {
         let state = hub.view.current();
         if let Some(saga) = state.sagas.get(self.saga.id).filter(|_| state.revision > self.revision) {
             (self.saga, self.revision) = (Arc::clone(saga), state.revision);
@@ -106,12 +193,22 @@ impl FoundSaga {
         caller: &Caller,
         status: StatusCode,
     ) -> Result<Response, Problem> {
-        let shows_contents = owns(caller, &self.saga) || caller.0.has_scope(Scope::MessagesAdmin);
-        let mut view = SagaView::new(&self.saga, shows_contents, &hub.view.current(), hub.clock.now())?;
+        // The saga may have just been changed, so its response must not fail with the store.
+        let deadline = hub.clock.instant() + LATE_SIGNALS_TIMEOUT;
+        let late_signals = hub.store_call(deadline, archive(hub, deadline).late_signals(&self.saga)).await;
+        let late_signals = late_signals
+            .inspect_err(|error| tracing::warn!(saga = %self.saga.id, %error, "a saga is shown without its late signals"))
+            .unwrap_or_default();
+
+        let shows_contents = sees_contents(caller, &self.saga);
+        let mut view =
+            SagaView::new(&self.saga, &late_signals, shows_contents, &hub.view.current(), hub.clock.now())?;
 
         let is_delayed = self.saga.stuck_reason().is_some()
             || hub.clock.now().since(self.saga.updated_at) >= DELAYED_AFTER;
-        if let Some(wait) = view.waiting_for.as_mut().filter(|_| is_delayed) {
+        if let Some(wait) =
+            view.waiting_for.as_mut().filter(|_| is_delayed && self.saga.current.wait.is_none())
+        {
             append_target_reason(hub, caller, self.saga.current.message, &mut wait.explanation).await;
         }
 
@@ -140,10 +237,6 @@ pub(crate) fn saga_id(text: &str) -> Result<SagaId, Problem> {
     text.parse().map_err(|_| bad_path("a saga's id is a UUID"))
 }
 
-pub(super) fn owns(caller: &Caller, saga: &Saga) -> bool {
-    *saga.definition.owner == *caller.0.subject
-}
-
-pub(crate) fn is_visible(caller: &Caller, saga: &Saga) -> bool {
-    owns(caller, saga) || caller.0.has_scope(Scope::ClusterAdmin)
+pub(super) fn archive(hub: &Hub, deadline: Instant) -> SagaArchive<'_> {
+    SagaArchive { store: &*hub.store, archive: &*hub.transactions, deadline }
 }

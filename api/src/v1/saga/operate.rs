@@ -1,4 +1,4 @@
-//! Aborting a saga, and moving on one that is stuck.
+//! What only operators do to a saga: moving on one that is stuck, and ending a wait.
 
 use std::sync::Arc;
 
@@ -9,77 +9,87 @@ use axum::response::Response;
 use hub_core::access::Scope;
 use hub_core::control::{Command, SagaCommand};
 use hub_core::error::code;
-use hub_core::id::MessageId;
+use hub_core::id::{MessageId, StepName};
 use hub_core::message::Status;
 use hub_core::port::{CancelOutcome, Consistency, DeadLetterOutcome};
-use hub_core::saga::{Outcome, Refused, Resolution, Saga, Step, StuckReason};
+use hub_core::saga::{Outcome, Refused, Resolution, Saga, Step};
 use hub_types::enums::SagaResolution;
 use hub_types::resolve::SagaResolveInput;
+use utoipa::ToSchema;
 
-use super::input::read_resolve;
-use super::lookup::{FoundSaga, owns};
+use super::input::{read_resolve, waiting_step};
+use super::lookup::FoundSaga;
 use super::view::SagaView;
 use crate::extract::{Params, read_body, reject_preconditions};
 use crate::hub::Hub;
-use crate::json;
+use crate::json::{self, Reader};
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::control::ChangeRequest;
-use crate::v1::transaction_lookup::SCOPES;
 
 const MAX_BODY_BYTES: usize = 4 << 10;
 /// No saga is stuck at this message. A command with it is refused, unless it repeats a request that has
 /// succeeded.
 const NO_MESSAGE: MessageId = MessageId(uuid::Uuid::nil());
 
-/// Abort a saga
+/// The step whose wait is to end.
+#[derive(ToSchema)]
+#[schema(example = json!({"step": "approve"}))]
+struct SagaExpireInput {
+    /// Its name.
+    #[schema(value_type = String, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
+    step: StepName,
+}
+
+/// Expire the wait of a saga
 ///
-/// The saga cancels its current action, and compensates. If that action is the last one and succeeds first,
-/// the saga completes. Refused once the saga has reached its pivot. A repeat changes nothing. After a
-/// restore, it needs `cluster:admin`.
+/// Ends the wait of a step now, as its timeout would. Tests use this in place of waiting. Refused unless the
+/// saga waits at that step.
 #[utoipa::path(
     post,
-    path = "/api/v1/sagas/{id}/abort",
-    operation_id = "abortSaga",
+    path = "/api/v1/sagas/{id}/expire",
+    operation_id = "expireSagaWait",
     tag = "sagas",
     params(("id" = String, Path, description = "The saga's id.", format = "uuid"), ReasonHeader, IdempotencyKeyHeader),
+    request_body = SagaExpireInput,
     responses((status = 200, description = "The saga as it is now.", body = SagaView)),
 )]
-pub(super) async fn abort(
+pub(super) async fn expire(
     State(hub): State<Arc<Hub>>,
     change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    change.caller.require_any(&SCOPES)?;
-    change.require_path_only(&hub, params, body).await?;
-    let found = FoundSaga::by_id(&hub, &change.caller, &id, Consistency::Linearizable).await?;
-    let saga = &found.saga;
-    Saga::clone(saga).abort(hub.clock.now())?;
-    if saga.ended_at().is_some() {
-        return found.respond(&hub, &change.caller, StatusCode::OK).await;
-    }
-    if saga.was_restored {
-        change.caller.require(Scope::ClusterAdmin)?;
-    }
+    change.caller.require(Scope::ClusterAdmin)?;
+    params.finish()?;
+    reject_preconditions(&change.headers)?;
+    let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
+    let input = json::read_valid(&body.bytes, |reader| {
+        Some(SagaExpireInput { step: reader.required("step", Reader::parsed)? })
+    })?;
+    let input = input.ok_or_else(Problem::internal)?;
+
+    let saga = FoundSaga::by_id(&hub, &change.caller, &id, Consistency::Linearizable).await?.saga;
+    let (step, _) = waiting_step(&saga, &input.step)?;
     let work = async {
-        if saga.stuck_reason() == Some(StuckReason::Restored) {
-            withdraw(&hub, saga.current.message).await?;
+        match change
+            .propose(&hub, Command::Saga(SagaCommand::ExpireWait { id: saga.id, step }), hub.deadline())
+            .await
+        {
+            // Only the archive has it.
+            Err(problem) if problem.code() == code::NO_SAGA => Err(Refused::NotWaiting.into()),
+            changed => FoundSaga::from_change(changed?)?.respond(&hub, &change.caller, StatusCode::OK).await,
         }
-        propose(&hub, &change, saga, SagaCommand::Abort { id: saga.id }).await
     };
-    if owns(&change.caller, saga) && !saga.was_restored {
-        work.await
-    } else {
-        change.audited(&hub, "saga.abort", saga.id, work).await
-    }
+    change.audited(&hub, "saga.expire", saga.id, work).await
 }
 
 /// Retry a stuck saga
 ///
 /// Discards its dead letter, and sends the same action or compensation as a new message. After a restore, a
-/// saga that has not reached its pivot repeats all its actions, without a timeout.
+/// saga that has not reached its pivot repeats all its actions, without a timeout. It keeps its
+/// signals, and a wait that lacks one begins anew.
 #[utoipa::path(
     post,
     path = "/api/v1/sagas/{id}/retry",
@@ -180,7 +190,7 @@ fn stuck_message(saga: &Saga) -> Option<MessageId> {
 
 /// Ends the message of a stuck saga, so that nobody can deliver it after the saga has gone on. Returns its
 /// final state; `None` if it was deleted. If this node dies afterwards, the saga just stays stuck.
-async fn withdraw(hub: &Hub, id: MessageId) -> Result<Option<Status>, Problem> {
+pub(super) async fn withdraw(hub: &Hub, id: MessageId) -> Result<Option<Status>, Problem> {
     let deadline = hub.deadline();
     match hub.store_call(deadline, hub.store.discard(id, deadline)).await? {
         DeadLetterOutcome::Done(status) | DeadLetterOutcome::Conflict(status) if status.is_final() => {

@@ -17,8 +17,9 @@ use crate::v1::transaction_lookup::SCOPES;
 
 /// Show a saga
 ///
-/// For the caller that started it, and with `cluster:admin`. A saga can be read for at least 7 days after its
-/// end.
+/// For the caller that started it, for the managers of its sender and its participants, and with
+/// `cluster:admin`. A saga with a `key` is shown to any token of its sender. A saga can be read for at least 7
+/// days after its end.
 #[utoipa::path(
     get,
     path = "/api/v1/sagas/{id}",
@@ -38,7 +39,7 @@ pub(super) async fn get(
     half_close: HalfClose,
     mut params: Params,
 ) -> Result<Response, Problem> {
-    caller.require_any(&SCOPES)?;
+    caller.reach(&SCOPES)?;
     let consistency = params.consistency();
     let wait = params.number("wait", 0, MAX_WAIT_SECONDS).unwrap_or(0);
     params.finish()?;

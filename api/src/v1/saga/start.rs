@@ -9,16 +9,17 @@ use axum::http::header::LOCATION;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use hub_core::access::Scope;
-use hub_core::control::{Command, SagaCommand};
+use hub_core::control::{Command, Formats, SagaCommand};
 use hub_core::id::{SagaId, ServiceName};
 use hub_core::message::Priority;
-use hub_core::saga::{MAX_DEFINITION_BYTES, RETENTION, Refused};
+use hub_core::saga::{Definition, MAX_DEFINITION_BYTES, RETENTION, Refused};
 
 use super::input::SagaInput;
 use super::lookup::FoundSaga;
 use super::view::SagaView;
 use crate::extract::{
-    Caller, HalfClose, Params, fingerprint, idempotency_key, read_body, reject_preconditions, without_tenants,
+    Caller, HalfClose, Params, bad_field, fingerprint, idempotency_key, read_body, reject_preconditions,
+    without_tenants,
 };
 use crate::hub::Hub;
 use crate::load::ShedClass;
@@ -36,7 +37,7 @@ use crate::v1::transaction_lookup::SCOPES;
 /// The hub sends the actions one after the other. If one fails before the pivot, it sends the compensations
 /// in reverse order. The token also needs `messages:send` or `messages:admin`, and each action counts under
 /// the rate limits. With an `Idempotency-Key`, the request can be repeated safely: the same key and body
-/// refer to the same saga, for at least 7 days after its end.
+/// refer to the same saga, for at least 7 days after its end. A step with `wait` also needs a signal.
 #[utoipa::path(
     post,
     path = "/api/v1/sagas",
@@ -86,10 +87,10 @@ pub(super) async fn start(
     // machine recognises a key that another request uses from now on, but perhaps only for a minute.
     let deadline = hub.deadline().min(hub.clock.instant() + RETENTION / 2);
     if let Some((name, _)) = &key
-        && let Some(first) = FoundSaga::by_key(&hub, &caller.0.subject, name, deadline).await?
+        && let Some(first) = FoundSaga::by_idempotency_key(&hub, &caller.0.subject, name, deadline).await?
     {
         let same_bodies = equivalent_bodies(&hashed, caller.0.service.as_ref());
-        let first_key = first.saga.definition.key.as_ref();
+        let first_key = first.saga.definition.idempotency_key.as_ref();
         if !same_bodies.iter().any(|body| RequestHash::new(body, fingerprint).matches(first_key)) {
             return Err(Refused::KeyReused.into());
         }
@@ -103,13 +104,46 @@ pub(super) async fn start(
         problem
     })?);
     drop(body);
-    let targets: Vec<_> = definition.steps.iter().map(|step| &step.action.target).collect();
+    require_formats(&definition, formats)?;
+
+    // As above, the state machine knows the holder of a key only until a minute after its end.
+    if let Some((sender, key)) = definition.sender().zip(definition.key.as_deref())
+        && let Some(newest) = FoundSaga::newest_with_key(&hub, sender, key, deadline).await?
+        && newest.saga.ended_at().is_some()
+        && newest.saga.holds_key()
+    {
+        return Err(Refused::key_held_by(&newest.saga).into());
+    }
+
+    let actions = definition.steps.iter().filter_map(|step| step.action.as_ref());
+    let targets: Vec<_> = actions.map(|action| &action.target).collect();
     let rate_limits = check_rate_limits(&hub, &caller, targets.into_iter(), true).await?;
     let id = SagaId(hub.ids.message_id(hub.clock.now()).0);
-    let command = Command::Saga(SagaCommand::Start { id, definition });
+    let command = Command::Saga(SagaCommand::Start {
+        id,
+        definition,
+        limits: hub.options.get().saga_limits.within(formats),
+    });
     let found = FoundSaga::from_change(submit(&hub, hub.ids.request_id(), command, deadline).await??)?;
     let is_repeat = found.saga.id != id;
     rate_limits.add_headers(respond(&hub, &caller, found, is_repeat, long_poll).await)
+}
+
+/// A node of version 0.5 could not read the command.
+fn require_formats(definition: &Definition, formats: Formats) -> Result<(), Problem> {
+    let key = definition.key.as_ref().map(|_| "/key".to_owned());
+    let wait = || {
+        definition
+            .steps
+            .iter()
+            .position(|step| step.wait_s.is_some())
+            .map(|index| format!("/steps/{index}/wait"))
+    };
+
+    match key.or_else(wait).filter(|_| formats < Formats::V0_6) {
+        Some(pointer) => Err(bad_field(&pointer, Formats::V0_6.upgrade_required_message())),
+        None => Ok(()),
+    }
 }
 
 /// The body with and without the default sender as its first field. The SDKs name it in a direct call, but

@@ -1,9 +1,9 @@
 //! Sagas as the API shows them.
 
 use hub_core::control::State;
-use hub_core::id::{MessageId, SagaId};
+use hub_core::id::{MessageId, SagaId, ServiceName};
 use hub_core::origin::SagaPhase;
-use hub_core::saga::{Cause, Move, Outcome, Saga, Step, StuckReason};
+use hub_core::saga::{Cause, LateSignal, Move, Outcome, Saga, Signal, Step, StuckReason};
 use hub_core::time::Timestamp;
 use hub_types::command;
 use serde::Serialize;
@@ -26,7 +26,13 @@ pub(super) struct SagaView<'a> {
     status: &'static str,
     /// The subject of the token that started it.
     owner: &'a str,
-    /// The key that it was started with.
+    /// The service in whose name it runs.
+    #[schema(required = false)]
+    sender_service: &'a str,
+    /// Its name among the sagas of that service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    /// The idempotency key that it was started with.
     #[serde(skip_serializing_if = "Option::is_none")]
     idempotency_key: Option<&'a str>,
     /// The step at which it is, until it has ended.
@@ -43,12 +49,12 @@ pub(super) struct SagaView<'a> {
     /// What it waits for, until it has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) waiting_for: Option<WaitingFor>,
-    /// Whether an abort would change its course.
+    /// Whether an abort can change its course. At the pivot, it does only if that has had no attempt.
     abortable: bool,
     /// When it started.
     #[schema(value_type = String, format = DateTime)]
     created_at: Timestamp,
-    /// When its time runs out, while the timeout applies.
+    /// When its time runs out, while the timeout applies. That of a wait is in `waiting_for`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     expires_at: Option<Timestamp>,
@@ -76,11 +82,12 @@ pub(super) struct SagaView<'a> {
 struct SagaStepView<'a> {
     /// Its name.
     name: &'a str,
-    /// The participant.
+    /// The participant. For a step without an action, the saga's sender.
     target_service: &'a str,
-    /// The message type of its action.
-    #[schema(required = false)]
-    action_type: &'a str,
+    /// The message type of its action, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = String, required = false)]
+    action_type: Option<&'a str>,
     /// That of its compensation, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     compensation_type: Option<&'a str>,
@@ -93,8 +100,73 @@ struct SagaStepView<'a> {
     /// than 4 KiB, or hidden.
     #[schema(value_type = Value)]
     reply: Option<&'a RawValue>,
+    /// Its wait, if it needs a signal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wait: Option<SagaWaitView>,
+    /// The signal that it has got.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    signal: Option<SagaSignalView<'a>>,
+    /// The first signal that came after the saga had begun to compensate. Its value or reason is not kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    late_signal: Option<SagaSignalView<'a>>,
     /// The messages that the saga has sent for it, oldest first.
     messages: Vec<SagaMessageView<'a>>,
+}
+
+/// The wait of a step for its signal.
+#[derive(Debug, Serialize, ToSchema)]
+struct SagaWaitView {
+    /// How long it may take.
+    timeout_seconds: u32,
+    /// When it began. Absent until then, and if the signal came early.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    began_at: Option<Timestamp>,
+    /// When it times out, while the saga waits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    until: Option<Timestamp>,
+    /// Whether its timeout has ended it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    timed_out: bool,
+}
+
+/// A signal for a step.
+#[derive(Debug, Serialize, ToSchema)]
+struct SagaSignalView<'a> {
+    /// Whether it rejects the step.
+    rejects: bool,
+    /// Its value. Hidden like the contents of messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Value>)]
+    value: Option<&'a RawValue>,
+    /// The reason, if it rejects the step. Hidden likewise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reject: Option<&'a str>,
+    /// The caller that sent it.
+    by: &'a str,
+    /// When it arrived.
+    #[schema(value_type = String, format = DateTime)]
+    received_at: Timestamp,
+}
+
+impl<'a> SagaSignalView<'a> {
+    fn new(signal: &'a Signal, shows_contents: bool) -> Result<Self, Problem> {
+        Ok(Self {
+            rejects: signal.rejection().is_some(),
+            value: signal.value().filter(|_| shows_contents).map(json::stored).transpose()?,
+            reject: signal.rejection().filter(|_| shows_contents),
+            by: &signal.by,
+            received_at: signal.received_at,
+        })
+    }
+}
+
+impl<'a> From<&'a LateSignal> for SagaSignalView<'a> {
+    fn from(LateSignal { rejects, by, received_at }: &'a LateSignal) -> Self {
+        Self { rejects: *rejects, value: None, reject: None, by, received_at: *received_at }
+    }
 }
 
 /// A message of a saga. The saga keeps this much after the message is deleted.
@@ -109,8 +181,8 @@ struct SagaMessageView<'a> {
     phase: SagaPhase,
     /// Its type.
     message_type: &'a str,
-    /// Its content. Contents and replies are hidden, unless the caller started the saga or has
-    /// `messages:admin`.
+    /// Its content. Contents and replies are hidden, unless the caller started the saga, manages its sender,
+    /// or has `messages:admin`. For a saga with a key, any token of its sender sees them.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Value>)]
     content: Option<&'a RawValue>,
@@ -125,7 +197,7 @@ struct SagaMessageView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Value>)]
     reply: Option<&'a RawValue>,
-    /// Why it was not delivered.
+    /// Why it was not delivered, or why its reply is not kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     error_message: Option<&'a str>,
     /// What an operator has decided.
@@ -155,7 +227,13 @@ pub(crate) struct SagaItem<'a> {
     status: &'static str,
     /// The subject of the token that started it.
     owner: &'a str,
-    /// The key that it was started with.
+    /// The service in whose name it runs.
+    #[schema(required = false)]
+    sender_service: &'a str,
+    /// Its name among the sagas of that service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    /// The idempotency key that it was started with.
     #[serde(skip_serializing_if = "Option::is_none")]
     idempotency_key: Option<&'a str>,
     /// The step at which it is, or at which it ended.
@@ -170,6 +248,10 @@ pub(crate) struct SagaItem<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::SagaStuckReason>)]
     stuck_reason: Option<&'static str>,
+    /// When its wait times out, while it waits for a signal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    waiting_until: Option<Timestamp>,
     /// When it started.
     #[schema(value_type = String, format = DateTime)]
     created_at: Timestamp,
@@ -200,14 +282,17 @@ pub(super) struct SagaPage<'a> {
 impl<'a> From<&'a Saga> for SagaItem<'a> {
     fn from(saga: &'a Saga) -> Self {
         let (step, target_service) =
-            saga.step().map(|step| (step.name.as_str(), step.action.target.as_str())).unwrap_or_default();
+            saga.step().map(|step| (step.name.as_str(), step.target.as_str())).unwrap_or_default();
         Self {
             id: saga.id,
             status: saga.status().as_str(),
             owner: &saga.definition.owner,
-            idempotency_key: saga.definition.key.as_ref().map(|(key, _)| &**key),
+            idempotency_key: saga.definition.idempotency_key.as_ref().map(|(key, _)| &**key),
+            sender_service: saga.definition.sender().map_or("", ServiceName::as_str),
+            key: saga.definition.key.as_deref(),
             step,
             target_service,
+            waiting_until: saga.waits_until(),
             cause: saga.cause.map(Cause::as_str),
             stuck_reason: saga.stuck_reason().map(StuckReason::as_str),
             created_at: saga.created_at,
@@ -220,6 +305,7 @@ impl<'a> From<&'a Saga> for SagaItem<'a> {
 impl<'a> SagaView<'a> {
     pub(super) fn new(
         saga: &'a Saga,
+        late_signals: &'a [(usize, LateSignal)],
         shows_contents: bool,
         state: &State,
         now: Timestamp,
@@ -231,14 +317,16 @@ impl<'a> SagaView<'a> {
             id: saga.id,
             status: saga.status().as_str(),
             owner: &saga.definition.owner,
-            idempotency_key: saga.definition.key.as_ref().map(|(key, _)| &**key),
+            idempotency_key: saga.definition.idempotency_key.as_ref().map(|(key, _)| &**key),
+            sender_service: saga.definition.sender().map_or("", ServiceName::as_str),
+            key: saga.definition.key.as_deref(),
             step: current.map(|step| step.name.as_str()),
             cause: saga.cause.map(Cause::as_str),
             stuck_reason: saga.stuck_reason().map(StuckReason::as_str),
             waiting_for: current.map(|step| waiting_for(saga, step, state, now)),
             abortable: current.is_some()
-                && saga.is_before_pivot()
-                && (saga.cause.is_none() || !saga.is_active()),
+                && (saga.is_before_pivot() || saga.may_withdraw_pivot(state.formats))
+                && (!saga.is_rolling_back() || !saga.is_active()),
             created_at: saga.created_at,
             expires_at: current.and_then(|_| saga.expires_at()),
             ended_at: saga.ended_at(),
@@ -246,7 +334,7 @@ impl<'a> SagaView<'a> {
             end_message_type: saga.definition.on_end.as_ref().map(|end| &*end.message_type),
             end_message_id: saga.end_message_id(),
             steps: steps
-                .map(|(index, step)| step_view(saga, index, step, shows_contents))
+                .map(|(index, step)| step_view(saga, index, step, late_signals, shows_contents))
                 .collect::<Result<_, _>>()?,
         })
     }
@@ -256,16 +344,14 @@ fn step_view<'a>(
     saga: &'a Saga,
     index: usize,
     step: &'a Step,
+    late_signals: &'a [(usize, LateSignal)],
     shows_contents: bool,
 ) -> Result<SagaStepView<'a>, Problem> {
     let shown = |text: Option<&'a str>| text.filter(|_| shows_contents).map(json::stored).transpose();
     let mut messages = Vec::new();
-    for (number, one) in (1..).zip(saga.moves()).filter(|(_, one)| one.step == index) {
-        let template = step
-            .compensation
-            .as_ref()
-            .filter(|_| one.phase == SagaPhase::Compensation)
-            .unwrap_or(&step.action);
+    let sent =
+        saga.moves().filter_map(|one| Some((one, saga.definition.steps.get(one.step)?.template(one.phase)?)));
+    for (number, (one, template)) in (1..).zip(sent).filter(|(_, (one, _))| one.step == index) {
         messages.push(SagaMessageView {
             id: one.message,
             number,
@@ -283,10 +369,12 @@ fn step_view<'a>(
             }),
         });
     }
+
+    let late_signal = late_signals.iter().find(|(step, _)| *step == index);
     Ok(SagaStepView {
         name: step.name.as_str(),
-        target_service: step.action.target.as_str(),
-        action_type: &step.action.message_type,
+        target_service: step.target.as_str(),
+        action_type: step.action.as_ref().map(|message| &*message.message_type),
         compensation_type: step.compensation.as_ref().map(|message| &*message.message_type),
         pivot: step.is_pivot,
         status: step_status(saga, index),
@@ -294,13 +382,33 @@ fn step_view<'a>(
             .iter()
             .rfind(|message| message.phase == SagaPhase::Action)
             .and_then(|action| action.reply),
+        wait: step.wait_s.map(|timeout_seconds| wait_view(saga, index, timeout_seconds)),
+        signal: saga
+            .signal_of(index)
+            .map(|signal| SagaSignalView::new(signal, shows_contents))
+            .transpose()?,
+        late_signal: late_signal.map(|(_, signal)| signal.into()),
         messages,
     })
 }
 
+fn wait_view(saga: &Saga, index: usize, timeout_seconds: u32) -> SagaWaitView {
+    let wait = saga
+        .moves()
+        .rfind(|one| one.step == index && one.phase == SagaPhase::Action)
+        .and_then(|one| one.wait);
+
+    SagaWaitView {
+        timeout_seconds,
+        began_at: wait.map(|wait| wait.began_at),
+        until: saga.waits_until().filter(|_| saga.current.step == index),
+        timed_out: wait.is_some_and(|wait| wait.has_timed_out),
+    }
+}
+
 fn step_status(saga: &Saga, index: usize) -> &'static str {
     if index == saga.current.step && saga.ended_at().is_none() {
-        return saga.status().as_str();
+        return if saga.is_waiting() { "waiting" } else { saga.status().as_str() };
     }
     let last = |phase| saga.moves().rfind(|one| one.step == index && one.phase == phase);
     let is_rejected = |one: &Move| {
@@ -310,8 +418,13 @@ fn step_status(saga: &Saga, index: usize) -> &'static str {
         // Its compensation had nothing to undo.
         (Some(action), _) if is_rejected(action) => "rejected",
         (_, Some(compensation)) if compensation.is_done() => "compensated",
-        (Some(action), _) if action.is_done() => "done",
-        (Some(action), _) if action.report.is_some() || action.resolution.is_some() => "failed",
+        _ if saga.signal_of(index).and_then(Signal::rejection).is_some() => "rejected",
+        (Some(action), _) if saga.has_done_step(action) => "done",
+        (Some(action), _)
+            if action.report.is_some() || action.resolution.is_some() || action.wait.is_some() =>
+        {
+            "failed"
+        }
         _ if saga.cause.is_some() => "skipped",
         _ => "pending",
     }
@@ -319,8 +432,7 @@ fn step_status(saga: &Saga, index: usize) -> &'static str {
 
 /// Why a saga is stuck, as a sentence; `None` if it is not.
 pub(crate) fn explain_stuck(saga: &Saga) -> Option<String> {
-    let Step { name, action, .. } = saga.step()?;
-    let service = &action.target;
+    let Step { name, target: service, .. } = saga.step()?;
     let error = saga.current.report.as_ref().and_then(|report| report.error.as_deref());
     let error = error.map(|error| format!(" ({error})")).unwrap_or_default();
     Some(match saga.stuck_reason()? {
@@ -331,12 +443,25 @@ pub(crate) fn explain_stuck(saga: &Saga) -> Option<String> {
             format!("{service} has not done the step \"{name}\" after the pivot{error}")
         }
         StuckReason::CompensationFailed => format!("{service} has not undone the step \"{name}\"{error}"),
+        StuckReason::Restored if saga.current.wait.is_some_and(|wait| wait.has_timed_out) => format!(
+            "the wait of \"{name}\" has timed out after a restore, which may have lost its signal and the later steps: check its participants"
+        ),
         StuckReason::Restored => {
             format!(
                 "the cluster was restored or recovered, or its database lost writes, so the saga may have gone beyond the step \"{name}\"{error}: check its participants"
             )
         }
     })
+}
+
+/// Why a saga needs only the end of its current action to compensate, as a sentence; `None` if it does not.
+pub(crate) fn explain_interruption(saga: &Saga, now: Timestamp) -> Option<String> {
+    let why = match saga.interruption(now)? {
+        Cause::Timeout => "has timed out",
+        Cause::Rejected => "is rejected by a signal",
+        Cause::Aborted | Cause::Failed => "is aborted",
+    };
+    Some(format!("the saga {why}, and compensates once the action of \"{}\" has ended", saga.step()?.name))
 }
 
 fn waiting_for(saga: &Saga, step: &Step, state: &State, now: Timestamp) -> WaitingFor {
@@ -347,14 +472,21 @@ fn waiting_for(saga: &Saga, step: &Step, state: &State, now: Timestamp) -> Waiti
         return WaitingFor::new("transactions_resume", "transactions and sagas are paused")
             .action(command::transactions_resume());
     }
-    let (name, service) = (&step.name, &step.action.target);
+    let (name, service) = (&step.name, &step.target);
+    if saga.is_waiting() {
+        return WaitingFor::new("signal", format!("the step \"{name}\" waits for its signal"))
+            .until(saga.waits_until())
+            .action(command::sagas_signal(saga.id, name));
+    }
+
     let answer = |explanation: String| {
         WaitingFor::new("answer", explanation).action(command::messages_get(saga.current.message))
     };
-    if saga.is_aborting() {
-        return answer(format!(
-            "the saga is aborted, and compensates once the action of \"{name}\" has ended"
-        ));
+    if let Some(explanation) = explain_interruption(saga, now) {
+        return answer(explanation);
+    }
+    if saga.is_abort_pending {
+        return answer(format!("the saga compensates, unless the pivot \"{name}\" has had an attempt"));
     }
     service_blocker(service, state, now)
         .or_else(|| breaker_blocker(service, state, state.breakers.get(service)?.retry_at()))

@@ -36,6 +36,6 @@ pub(super) async fn find(
 
 fn has_step_with(saga: &Saga, correlation_id: &str) -> bool {
     let steps = saga.definition.steps.iter();
-    let mut templates = steps.flat_map(|step| step.compensation.iter().chain([&step.action]));
+    let mut templates = steps.flat_map(|step| step.compensation.iter().chain(&step.action));
     templates.any(|template| template.correlation_id.as_deref() == Some(correlation_id))
 }

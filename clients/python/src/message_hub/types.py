@@ -907,6 +907,23 @@ class SagaEndInput(TypedDict):
     message_type: str
 
 
+class SagaExpireInput(TypedDict):
+    """
+    The step whose wait is to end.
+    """
+
+    step: str
+
+
+class SagaKeyInput(TypedDict):
+    """
+    Names the newest saga that a service has started with a key.
+    """
+
+    key: str
+    sender_service: NotRequired[str | None]
+
+
 class SagaMessageInput(TypedDict):
     """
     The action or the compensation of a step. The fields are those of any message.
@@ -948,6 +965,40 @@ class SagaResolveInput(TypedDict):
     step: NotRequired[str | None]
 
 
+class SagaSignalByKeyInput(TypedDict):
+    """
+    A signal for the newest saga with a key.
+    """
+
+    key: str
+    reject: NotRequired[str | None]
+    sender_service: NotRequired[str | None]
+    step: str
+    value: NotRequired[Any]
+
+
+class SagaSignalInput(TypedDict):
+    """
+    A signal for a step that waits.
+    """
+
+    reject: NotRequired[str | None]
+    step: str
+    value: NotRequired[Any]
+
+
+class SagaSignalView(TypedDict):
+    """
+    A signal for a step.
+    """
+
+    by: str
+    received_at: str
+    reject: NotRequired[str | None]
+    rejects: bool
+    value: NotRequired[Any]
+
+
 SagaStatus: TypeAlias = Literal[
     'running', 'compensating', 'stuck', 'completed', 'compensated'
 ]
@@ -958,21 +1009,10 @@ SagaStatusFilter: TypeAlias = Literal[
 ]
 
 
-class SagaStepInput(TypedDict):
-    """
-    A step of a saga.
-    """
-
-    action: SagaMessageInput
-    compensation: NotRequired[SagaMessageInput | None]
-    name: str
-    pivot: NotRequired[bool | None]
-    target_service: str
-
-
 SagaStepStatus: TypeAlias = Literal[
     'pending',
     'running',
+    'waiting',
     'done',
     'rejected',
     'failed',
@@ -986,6 +1026,25 @@ SagaStepStatus: TypeAlias = Literal[
 SagaStuckReason: TypeAlias = Literal[
     'pivot_unknown', 'action_failed', 'compensation_failed', 'restored'
 ]
+
+
+class SagaWaitInput(TypedDict):
+    """
+    The wait of a step for its signal.
+    """
+
+    timeout_seconds: int
+
+
+class SagaWaitView(TypedDict):
+    """
+    The wait of a step for its signal.
+    """
+
+    began_at: NotRequired[str | None]
+    timed_out: NotRequired[bool]
+    timeout_seconds: int
+    until: NotRequired[str | None]
 
 
 class ScheduleFiredView(TypedDict):
@@ -1330,6 +1389,7 @@ WaitReason: TypeAlias = Literal[
     'fan_out',
     'backfill',
     'operator',
+    'signal',
 ]
 
 
@@ -1921,7 +1981,9 @@ class LeaseView(TypedDict):
     id: str
     lease_until: NotRequired[str | None]
     retry_at: NotRequired[str | None]
+    saga_cause: NotRequired[SagaCause | str | None]
     status: MessageStatus | str
+    warnings: NotRequired[list[str]]
 
 
 class MessageOutcomeView(TypedDict):
@@ -2029,7 +2091,10 @@ Problem = TypedDict(
         'prepared': NotRequired[bool | None],
         'results': NotRequired[list[dict[str, Any]] | None],
         'retry_after_ms': NotRequired[int | None],
+        'saga_compensating': NotRequired[bool],
+        'saga_id': NotRequired[str | None],
         'saga_open': NotRequired[bool | None],
+        'saga_status': NotRequired[SagaStatus | str | None],
         'status': int,
         'title': str,
         'trace_id': NotRequired[str | None],
@@ -2080,7 +2145,9 @@ class SagaContext(TypedDict):
     id: str
     phase: SagaPhase | str
     replies: dict[str, Any]
+    signals: NotRequired[dict[str, Any] | None]
     step: str
+    waits: NotRequired[bool]
 
 
 class SagaEnd(TypedDict):
@@ -2097,18 +2164,6 @@ class SagaEnd(TypedDict):
     status: SagaStatus | str
 
 
-class SagaInput(TypedDict):
-    """
-    A saga to start. The whole body has at most 64 KiB.
-    """
-
-    on_end: NotRequired[SagaEndInput | None]
-    sender_service: NotRequired[str | None]
-    steps: list[SagaStepInput]
-    tenant: NotRequired[str | None]
-    timeout_seconds: NotRequired[int | None]
-
-
 class SagaItem(TypedDict):
     """
     A saga in a list.
@@ -2119,12 +2174,15 @@ class SagaItem(TypedDict):
     ended_at: NotRequired[str | None]
     id: str
     idempotency_key: NotRequired[str | None]
+    key: NotRequired[str | None]
     owner: str
+    sender_service: NotRequired[str]
     status: SagaStatus | str
     step: str
     stuck_reason: NotRequired[SagaStuckReason | str | None]
     target_service: str
     updated_at: str
+    waiting_until: NotRequired[str | None]
 
 
 class SagaMessageView(TypedDict):
@@ -2164,6 +2222,19 @@ class SagaPage(TypedDict):
     searched_to: NotRequired[str | None]
 
 
+class SagaStepInput(TypedDict):
+    """
+    A step of a saga. It needs an `action`, a `wait`, or both.
+    """
+
+    action: NotRequired[SagaMessageInput | None]
+    compensation: NotRequired[SagaMessageInput | None]
+    name: str
+    pivot: NotRequired[bool | None]
+    target_service: NotRequired[str | None]
+    wait: NotRequired[SagaWaitInput | None]
+
+
 class SagaStepView(TypedDict):
     """
     A step of a saga.
@@ -2171,12 +2242,15 @@ class SagaStepView(TypedDict):
 
     action_type: NotRequired[str]
     compensation_type: NotRequired[str | None]
+    late_signal: NotRequired[SagaSignalView | None]
     messages: list[SagaMessageView]
     name: str
     pivot: bool
     reply: Any
+    signal: NotRequired[SagaSignalView | None]
     status: SagaStepStatus | str
     target_service: str
+    wait: NotRequired[SagaWaitView | None]
 
 
 class SagaView(TypedDict):
@@ -2194,7 +2268,9 @@ class SagaView(TypedDict):
     expires_at: NotRequired[str | None]
     id: str
     idempotency_key: NotRequired[str | None]
+    key: NotRequired[str | None]
     owner: str
+    sender_service: NotRequired[str]
     status: SagaStatus | str
     step: NotRequired[str | None]
     steps: list[SagaStepView]
@@ -2617,6 +2693,19 @@ class RegisteredView(TypedDict):
     secret: NotRequired[str | None]
     service: ServiceView
     warnings: NotRequired[list[str]]
+
+
+class SagaInput(TypedDict):
+    """
+    A saga to start. The whole body has at most 64 KiB.
+    """
+
+    key: NotRequired[str | None]
+    on_end: NotRequired[SagaEndInput | None]
+    sender_service: NotRequired[str | None]
+    steps: list[SagaStepInput]
+    tenant: NotRequired[str | None]
+    timeout_seconds: NotRequired[int | None]
 
 
 class SchedulePage(TypedDict):

@@ -148,6 +148,10 @@ impl MessageStore for FakeStore {
         Ok(CancelOutcome::Cancelled { may_have_arrived: false })
     }
 
+    async fn cancel_untried(&self, _: MessageId, _: Instant) -> Result<CancelOutcome, StoreError> {
+        panic!("no pivot is withdrawn")
+    }
+
     async fn replay(&self, id: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
         self.step().await;
         *self.sent.lock().entry(id).or_default() += 1;

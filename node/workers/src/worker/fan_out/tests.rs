@@ -247,7 +247,7 @@ async fn the_message_of_a_saga_is_never_published() {
     harness.subscribe("a");
     let origin =
         SagaOrigin { id: SagaId(uuid::Uuid::nil()), step: "pay".parse().unwrap(), phase: SagaPhase::Action };
-    let extras = Extras { saga: Some(SagaExtras { origin, replies: "{}".to_owned() }), ..Extras::default() };
+    let extras = Extras { saga: Some(SagaExtras::new(origin, "{}")), ..Extras::default() };
     let id = embedded.accept(NewMessage { extras: Some(Arc::new(extras)), ..embedded.message(TOPIC) }).await;
 
     harness.run_batch().await;

@@ -52,7 +52,7 @@ impl<'a> EndAnnouncer<'a> {
             announced.sagas = Sagas::default();
         }
 
-        let changed = current.sagas.changed_since(&announced.sagas);
+        let changed = current.sagas.ended_since(&announced.sagas);
         let messages: Vec<_> = changed.filter_map(|saga| self.message(saga)).collect();
         for batch in messages.chunks(BATCH_SIZE) {
             self.store(batch).await?;

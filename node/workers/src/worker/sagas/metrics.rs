@@ -1,13 +1,15 @@
 //! Metrics of sagas. The leader counts their ends. Each scrape of any node reads the gauges from the control
 //! state.
 
+use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hub_core::port::Clock;
 use hub_core::saga::{Saga, Status};
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{Gauge, IntCounterVec, IntGaugeVec, Opts};
+use prometheus::{Gauge, IntCounterVec, IntGauge, IntGaugeVec, Opts};
 
 use crate::worker::Registry;
 use crate::worker::driver::Ports;
@@ -39,9 +41,10 @@ impl Metrics {
                 ),
                 &["status"],
             )?,
+            waiting: IntGauge::new("hub_sagas_waiting", "Running sagas that wait for a signal")?,
             oldest: Gauge::new(
                 "hub_saga_oldest_open_seconds",
-                "Age of the oldest saga that has not ended, in seconds",
+                "Age of the oldest saga that has not ended, in seconds, without its waits for signals",
             )?,
         }))?;
         Ok(Self { ended })
@@ -56,22 +59,34 @@ struct Gauges {
     state: Registry,
     clock: Arc<dyn Clock>,
     open: IntGaugeVec,
+    waiting: IntGauge,
     oldest: Gauge,
 }
 
 impl Collector for Gauges {
     fn desc(&self) -> Vec<&Desc> {
-        [self.open.desc(), self.oldest.desc()].concat()
+        [self.open.desc(), self.waiting.desc(), self.oldest.desc()].concat()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let open = self.state.borrow().sagas.open().clone();
-        for status in Status::OPEN {
-            let count = open.values().map(|saga| i64::from(saga.status() == status)).sum();
-            self.open.with_label_values(&[status.as_str()]).set(count);
+        let sagas = self.state.borrow().sagas.clone();
+        let now = self.clock.now();
+
+        let mut counts = HashMap::<Status, i64>::new();
+        let mut oldest = Duration::ZERO;
+        for saga in sagas.open().values() {
+            *counts.entry(saga.status()).or_default() += 1;
+            // Days of waiting are normal, and must not fire the alert for slow sagas.
+            if !saga.is_waiting() {
+                oldest = oldest.max(now.since(saga.created_at).saturating_sub(saga.waited));
+            }
         }
-        let age = open.values().next().map(|oldest| self.clock.now().since(oldest.created_at));
-        self.oldest.set(age.unwrap_or_default().as_secs_f64());
-        [self.open.collect(), self.oldest.collect()].concat()
+
+        for status in Status::OPEN {
+            self.open.with_label_values(&[status.as_str()]).set(counts.get(&status).copied().unwrap_or(0));
+        }
+        self.waiting.set(sagas.waiting().len() as i64);
+        self.oldest.set(oldest.as_secs_f64());
+        [self.open.collect(), self.waiting.collect(), self.oldest.collect()].concat()
     }
 }

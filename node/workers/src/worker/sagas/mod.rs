@@ -6,6 +6,7 @@ mod metrics;
 mod moves;
 #[cfg(test)]
 mod tests;
+mod waits;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -83,7 +84,8 @@ impl SagaDriver {
         tokio::select! {
             biased;
             () = self.ports.for_each_change(|before, after| self.record_changes(before, after)) => {}
-            () = self.ports.for_each_entry(|state| state.sagas.open(), |saga| Arc::clone(&self.moves).run(saga)) => {}
+            () = self.ports.for_each_entry(|state| state.sagas.by_message(), |saga| Arc::clone(&self.moves).run(saga)) => {}
+            () = waits::time_out(&self.ports) => {}
             () = ends.run() => {}
             () = archiving => {}
         }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use hub_core::control::{Command, SagaCommand};
 use hub_core::id::MessageId;
 use hub_core::message::Status;
-use hub_core::port::{AcceptMode, Consistency, StoreError};
+use hub_core::port::{AcceptMode, CancelOutcome, Consistency, StoreError};
 use hub_core::reloadable::Reloadable;
 use hub_core::saga::{Instruction, Observation, Outcome, Report, Saga};
 use tokio::sync::Semaphore;
@@ -67,6 +67,19 @@ impl MoveRunner {
                 Instruction::Cancel => {
                     self.limited(|deadline| store.cancel(message, deadline)).await?;
                 }
+                Instruction::Withdraw => {
+                    let outcome = self.limited(|deadline| store.cancel_untried(message, deadline)).await?;
+                    hub_failpoint::hit("saga_withdrawn");
+                    // A claim that was released leaves no attempt for the next read to find.
+                    let is_tried = matches!(outcome, CancelOutcome::Conflict(status) if status.is_open());
+                    next = is_tried.then_some(Instruction::RefuseAbort);
+                }
+                Instruction::RefuseAbort => {
+                    return self
+                        .ports
+                        .propose(Command::Saga(SagaCommand::RefuseAbort { id: saga.id, message }))
+                        .await;
+                }
                 Instruction::Discard => {
                     self.limited(|deadline| store.discard(message, deadline)).await?;
                     hub_failpoint::hit("saga_discarded");
@@ -87,14 +100,14 @@ impl MoveRunner {
     async fn send(&self, saga: &Saga) -> Result<Option<Instruction>, StoreError> {
         let ports = &self.ports;
         let message =
-            saga.step().and_then(|step| saga.message(ports.clock.now(), ports.max_age(&step.action.target)));
+            saga.step().and_then(|step| saga.message(ports.clock.now(), ports.max_age(&step.target)));
         let message = message
             .ok_or_else(|| StoreError::Corrupt(format!("saga {} has a move without a step", saga.id)))?;
         hub_failpoint::hit("saga_moved");
         let result = self.limited(|deadline| ports.send(message, AcceptMode::Always, deadline)).await?;
         hub_failpoint::hit("saga_sent");
         Ok(match result {
-            Ok(_) => (!saga.is_aborting()).then_some(Instruction::AwaitEnd),
+            Ok(_) => (!saga.is_aborting() && !saga.is_abort_pending).then_some(Instruction::AwaitEnd),
             Err(refusal) => Some(Instruction::Report(Report {
                 error: Some(refusal.to_string().into()),
                 ..Outcome::Failed.into()

@@ -9,7 +9,7 @@ use hub_core::message::{self, Fingerprint, Template};
 use hub_core::port::{
     BacklogLimits, Claimed, Consistency, ConsumerQueue, MessageStore, RetentionCutoff, Take,
 };
-use hub_core::saga::{Cause, Definition, Saga, Status, Step};
+use hub_core::saga::{Cause, Definition, Limits, Saga, Status, Step};
 use hub_storage::sqlite;
 
 use super::*;
@@ -48,21 +48,20 @@ impl Fixture {
         let template =
             |kind: String| Template::new("shop".parse().unwrap(), "stock".parse().unwrap(), &kind, "1");
         let step = |name: &str| Step {
-            name: name.parse().unwrap(),
-            action: template(format!("do {name}")),
             compensation: Some(template(format!("undo {name}"))),
-            is_pivot: false,
+            ..Step::new(name.parse().unwrap(), template(format!("do {name}")))
         };
         let definition = Arc::new(Definition {
             owner: "shop".into(),
-            key: Some(("key".into(), Fingerprint([1; 16]))),
+            key: None,
+            idempotency_key: Some(("key".into(), Fingerprint([1; 16]))),
             timeout_s: TIMEOUT.as_secs() as u32,
             steps: vec![step("a"), step("b")],
             on_end: Some(template("ended".to_owned())),
             traceparent: None,
         });
         let id = SagaId(message::derived_id(harness.ports.clock.now(), &[]).0);
-        harness.control.apply(Command::Saga(SagaCommand::Start { id, definition }));
+        harness.control.apply(Command::Saga(SagaCommand::Start { id, definition, limits: Limits::DEFAULT }));
         Self { harness, id, retention }
     }
 

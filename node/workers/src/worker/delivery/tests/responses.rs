@@ -338,7 +338,7 @@ async fn the_message_of_a_saga_that_a_restore_has_stopped_is_not_sent() {
     harness.registry.send_modify(|state| state.restored_sagas = imbl::OrdMap::unit(id, Timestamp::MAX));
 
     let origin = SagaOrigin { id, step: "ship".parse().unwrap(), phase: SagaPhase::Action };
-    let saga = Some(SagaExtras { origin, replies: "{}".to_owned() });
+    let saga = Some(SagaExtras::new(origin, "{}"));
     let mut message = harness.message("courier");
     message.extras = Some(Extras { saga, ..Extras::default() }.into());
 
