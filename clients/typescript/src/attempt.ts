@@ -1,4 +1,4 @@
-/** One run of a handler, and what can end it early: its timeout, a shutdown, or a lost lease. */
+/** One run of a handler, and what can end it early: its timeout, a shutdown, a lost lease, or its saga. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { setMaxListeners } from "node:events";
@@ -28,6 +28,8 @@ const runningById = new Map<string, Attempt>();
 export class Attempt {
   readonly #controller = new AbortController();
   readonly signal: AbortSignal = this.#controller.signal;
+  /** Ends the wait for the handler. `signal` may abort before it. */
+  readonly #abandoned = new AbortController();
   readonly startedAt = performance.now();
   /** As the handler gets it. */
   readonly message: Message;
@@ -36,6 +38,7 @@ export class Attempt {
   /** The option `rejectUnreadable` of the receiver that runs it. */
   rejectsUnreadable = false;
   readonly #marker = new StackMarker();
+  readonly #trackedEnds: Promise<void>[] = [];
   #timeoutMs: number | undefined;
   #isSignalUsed = false;
 
@@ -83,12 +86,29 @@ export class Attempt {
     try {
       return await unlessAborted(
         currentAttempt.run(this, () => this.#marker.run(work)),
-        this.signal,
+        this.#abandoned.signal,
       );
+    } catch (error) {
+      if (!this.signal.aborted) throw error;
+
+      await unlessAborted(Promise.all(this.#trackedEnds), this.#abandoned.signal);
+      // A handler that is told to stop throws the error of whatever it has passed the signal to.
+      throw this.signal.reason;
     } finally {
       clearTimeout(timer);
       this.#timeoutMs = undefined;
       if (runningById.get(id) === this) runningById.delete(id);
+    }
+  }
+
+  /** Runs a handler inside `once`. Its transaction ends when the signal aborts, but its code goes on. */
+  async track(work: () => unknown): Promise<unknown> {
+    let end = () => {};
+    this.#trackedEnds.push(new Promise((resolve) => (end = resolve)));
+    try {
+      return await work();
+    } finally {
+      end();
     }
   }
 
@@ -103,12 +123,18 @@ export class Attempt {
   }
 
   abort(reason: AbortedError): void {
+    this.#abandoned.abort(reason);
     this.#controller.abort(reason);
   }
 
   /** A handler that does not use the signal cannot stop. So it goes on, and its late ack counts. */
   onLeaseLost(): void {
     if (this.#isSignalUsed) this.abort(new AbortedError("the lease is lost"));
+  }
+
+  /** The attempt lasts until the handler has stopped, because its result lets the compensation begin. */
+  onSagaCause(cause: string): void {
+    if (this.#isSignalUsed) this.#controller.abort(new AbortedError(`the saga will compensate (${cause})`));
   }
 
   /** A handler that has seen the abort may have skipped its work, even if it returns. */

@@ -11,10 +11,10 @@ import { requireHandler } from "./handler-checks.js";
 import type { Hub } from "./hub.js";
 import type { Handler, Message } from "./message.js";
 import { Mutex } from "./mutex.js";
-import { runOnce } from "./once.js";
+import { onceDatabases, runOnce } from "./once.js";
 import type { Participant } from "./participant.js";
 import { PoolLimit } from "./pool-limit.js";
-import { Pruner, RETENTION_DAYS } from "./pruning.js";
+import { oldRecords, Pruner, RETENTION_DAYS } from "./pruning.js";
 import { runStep } from "./saga-steps.js";
 import { Scope, type Hook } from "./scope.js";
 import { DAY_MS } from "./timers.js";
@@ -42,7 +42,6 @@ export class Database<Connection> {
   readonly participants: Participant<unknown, unknown>[] = [];
   /** SQLite has one writer at a time, and waiting for its lock would block the event loop. */
   private readonly writer: Mutex | undefined;
-  private readonly onceHandlers = new WeakSet<object>();
 
   /** For an ORM or a driver that has no class of its own. The tables of `schemaSql` must exist. */
   constructor(private readonly adapter: DatabaseAdapter<Connection, unknown>) {
@@ -91,32 +90,35 @@ export class Database<Connection> {
   /**
    * Runs a handler in one transaction with the record of its message. A repeat gets the first reply.
    *
-   * In a saga, the record is that of the step. So a compensation runs only after its action, and an action
-   * never after its compensation. Use it for both handlers.
+   * In a saga, the record is that of the step. So a compensation runs only after its action or its
+   * signal, and an action never after its compensation. Use it for both handlers.
    */
   once<Content = unknown>(
     handler: (message: Message<Content>, connection: Connection) => unknown,
   ): Handler<Content> {
     requireHandler(handler, "receiver.on(type, schema, database.once(async (message, tx) => …))");
-    if (this.onceHandlers.has(handler)) warnOnce(console, WRAPPED_TWICE);
+    if (onceDatabases.get(handler) === this) warnOnce(console, WRAPPED_TWICE);
 
     const wrapped: Handler<Content> = async (message) => {
       const attempt = Attempt.of(message);
       attempt?.throwIfAborted();
+
+      const step: typeof handler = attempt ? (...args) => attempt.track(() => handler(...args)) : handler;
       return currentAttempt.run(attempt, () =>
-        message.saga ? runStep(this, message, message.saga, handler) : runOnce(this, message, handler),
+        message.saga ? runStep(this, message, message.saga, step) : runOnce(this, message, handler),
       );
     };
 
     // The record comes first: neither a repeat nor a compensation with nothing to undo needs its content.
     validateInside.set(wrapped, (schema) => this.once(validating(schema, handler)));
-    this.onceHandlers.add(wrapped);
+    onceDatabases.set(wrapped, this);
     return wrapped;
   }
 
   /**
    * Deletes old records, except prepared branches. The default outlasts the hub's dead letters.
    * A saga can be stuck for longer, so its steps are deleted only if `hub` says that it has ended.
+   * Compensated and refused steps are kept for 90 more days, so that they outlast the longest wait.
    */
   async prune({
     olderThanDays = RETENTION_DAYS,
@@ -131,7 +133,9 @@ export class Database<Connection> {
         "DELETE FROM hub_branch WHERE updated_at < ? AND state <> 'prepared'",
         cutoff,
       );
-      return this.query(connection, "SELECT 1 FROM hub_saga_step WHERE updated_at < ? LIMIT 1", cutoff);
+
+      const { isOld, cutoffs } = oldRecords("hub_saga_step", olderThanDays);
+      return this.query(connection, `SELECT 1 FROM hub_saga_step WHERE ${isOld} LIMIT 1`, cutoffs);
     });
     if (oldSteps.length === 0) return;
 

@@ -10,6 +10,8 @@ const WRITES = new Map([
   ["/messages", SEND],
   ["/messages/batch", SEND],
   ["/sagas", { effect: "a saga is started", cure: `use outgoing(tx).startSaga, or ${PASS_KEY}` }],
+  ["/sagas/signal", { effect: "a saga is signalled", cure: `use outgoing(tx).signalSaga, or ${PASS_KEY}` }],
+  ["/sagas/abort", { effect: "a saga is aborted", cure: `use outgoing(tx).abortSaga, or ${PASS_KEY}` }],
   ["/transactions", { effect: "a distributed transaction is started", cure: PASS_KEY }],
 ]);
 

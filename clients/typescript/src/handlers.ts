@@ -2,19 +2,28 @@
 
 import type { Attempt } from "./attempt.js";
 import type { Logger } from "./config.js";
+import type { Database } from "./database.js";
 import type { Inbox } from "./inbox.js";
 import type { Handler, Message } from "./message.js";
-import { awaitResult, classify, encodeReply, type Outcome } from "./outcome.js";
+import { onceDatabases } from "./once.js";
+import { awaitResult, classify, encodeReply, warnOfLongSagaReply, type Outcome } from "./outcome.js";
+import { recordCompensation } from "./saga-steps.js";
 import { traceProcess } from "./tracing.js";
 import { reportUnreadable } from "./unreadable.js";
+import { warnOnce } from "./warnings.js";
 
 /** The type of the messages that `message-hub services test` sends. */
 const TEST_TYPE = "hub.test";
+const NO_DATABASE =
+  "the compensation of a step that waits is not recorded, so outgoing(tx).signalSaga cannot tell " +
+  "that a signal is too late: pass new Receiver({ database })";
 
 export class Handlers {
   onError: ((error: unknown, message: Message) => void) | undefined;
   readonly #byPattern = new Map<string, { matcher: RegExp; handler: Handler }>();
   readonly #running = new Set<string>();
+  /** Where a signal may look for the record of its step. */
+  readonly #databases = new Set<Database<unknown>>();
 
   constructor(
     private readonly inbox: Inbox,
@@ -31,6 +40,13 @@ export class Handlers {
     if (this.#byPattern.has(pattern)) throw new Error(`${pattern} has a handler already`);
     const source = pattern.replace(/[.+?^${}()|[\]\\]/g, "\\$&").replaceAll("*", ".*");
     this.#byPattern.set(pattern, { matcher: new RegExp(`^${source}$`, "s"), handler });
+
+    const database = onceDatabases.get(handler);
+    if (database) this.addDatabase(database);
+  }
+
+  addDatabase(database: Database<unknown>): void {
+    this.#databases.add(database);
   }
 
   async run(attempt: Attempt): Promise<Outcome> {
@@ -62,11 +78,19 @@ export class Handlers {
     const recalled = await this.inbox.get(message.id);
     if (recalled) return recalled;
 
+    // `once` records a compensation in the handler's own transaction.
+    if (message.saga?.waits && message.saga.phase === "compensation" && !onceDatabases.has(handler)) {
+      if (this.#databases.size === 0) warnOnce(attempt.logger, NO_DATABASE);
+      for (const database of this.#databases)
+        await recordCompensation(database, message.saga, attempt.logger);
+    }
+
     attempt.signal.throwIfAborted();
     const result = await awaitResult(handler(message));
     attempt.throwIfInterrupted();
 
     const reply = encodeReply(message, result);
+    warnOfLongSagaReply(message, reply, attempt.logger);
     await this.#record(message, reply);
     return reply;
   }

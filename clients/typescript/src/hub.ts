@@ -9,7 +9,16 @@ import type { MessageOptions } from "./message.js";
 import { withTenant } from "./propagation.js";
 import type { Receiver } from "./receiver.js";
 import { awaitReply } from "./replies.js";
-import { awaitSaga, toSagaInput, type SagaOptions } from "./sagas.js";
+import {
+  awaitSaga,
+  listSagas,
+  toSagaCall,
+  toSagaInput,
+  toSignalInput,
+  type SagaOptions,
+  type SagaSelector,
+  type SignalOptions,
+} from "./sagas.js";
 import type { Schemas } from "./schema.js";
 import { Scope } from "./scope.js";
 import { DAY_MS } from "./timers.js";
@@ -197,11 +206,41 @@ export class Hub {
   /** Starts a saga. Resolves to its id once it is durable; the hub runs it from there. */
   async startSaga(
     steps: Schemas["SagaStepInput"][],
-    { timeoutSeconds, onEnd, tenant, ...options }: SagaOptions & CallOptions = {},
+    { key, timeoutSeconds, onEnd, tenant, ...options }: SagaOptions & CallOptions = {},
   ): Promise<string> {
-    const body = { sender_service: this.service, ...toSagaInput(steps, { timeoutSeconds, onEnd, tenant }) };
+    const input = toSagaInput(steps, { timeoutSeconds, onEnd, tenant });
+    const body = { sender_service: this.service, key: key ?? undefined, ...input };
     const saga = await traceSend([], () => this.call<Schemas["SagaView"]>("POST", "/sagas", body, options));
     return saga.id;
+  }
+
+  /**
+   * Gives a step the signal that it waits for, or will wait for. Resolves to the saga once that is durable.
+   *
+   * The error's `code` is HUB-1705 if the signal is late, and HUB-1706 if the step has another one.
+   */
+  async signalSaga(
+    step: string,
+    { key, id, value, reject, sender, ...options }: SignalOptions & CallOptions,
+  ): Promise<Schemas["SagaView"]> {
+    const input = toSignalInput(step, { value, reject });
+    const [target, body] = toSagaCall("signal", sender ?? this.service, { key, id }, input);
+    return this.call("POST", target, body, options);
+  }
+
+  /** Makes a saga compensate. The error's `code` is HUB-1702 if it is too late for that. */
+  async abortSaga({ key, id, ...options }: SagaSelector & CallOptions): Promise<Schemas["SagaView"]> {
+    const [target, body] = toSagaCall("abort", this.service, { key, id });
+    return this.call("POST", target, body, options);
+  }
+
+  /** Resolves to the open and ended sagas with this key, newest first. Default `sender`: this service. */
+  async findSagas(
+    key: string,
+    { sender = this.service, signal, ...rest }: { sender?: string; signal?: AbortSignal } = {},
+  ): Promise<Schemas["SagaItem"][]> {
+    refuseUnknown(rest);
+    return listSagas(this, { key, sender_service: sender }, signal);
   }
 
   /** Resolves to a saga once it has ended or is stuck, or else after the timeout. Check its status. */

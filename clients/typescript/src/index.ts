@@ -29,7 +29,8 @@ export {
 export { outgoing, type Outgoing } from "./outgoing.js";
 export { Participant, type Branch, type ParticipantSteps } from "./participant.js";
 export { Receiver, type ReceiverOptions } from "./receiver.js";
-export type { SagaEnd, SagaOptions } from "./sagas.js";
+export { SagaStepCompensated } from "./saga-signals.js";
+export type { SagaEnd, SagaOptions, SagaSelector, SignalOptions } from "./sagas.js";
 export type { Schemas } from "./schema.js";
 export { schemaSql } from "./tables.js";
 export type { StandardSchema } from "./validation.js";

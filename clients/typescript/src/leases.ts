@@ -37,6 +37,7 @@ export class Leases {
     let warnAtMs = FIRST_WARNING_MS;
     let refused: number | undefined;
     let lost: number | undefined;
+    let isCauseLogged = false;
 
     while (await sleep(delayMs, signal)) {
       if (performance.now() - attempt.startedAt > warnAtMs) {
@@ -50,12 +51,22 @@ export class Leases {
 
       const body = { attempt: lease.attempt, seconds: this.seconds };
       try {
-        await this.transport.run("POST", path("messages", lease.id, "extend"), {
-          body,
-          timeoutMs: 2 * intervalMs,
-          signal,
-        });
+        const { saga_cause: cause } = await this.transport.run<Schemas["LeaseView"]>(
+          "POST",
+          path("messages", lease.id, "extend"),
+          {
+            body,
+            timeoutMs: 2 * intervalMs,
+            signal,
+          },
+        );
         delayMs = intervalMs;
+        if (!cause) continue;
+
+        if (!isCauseLogged)
+          logger.warn(`the saga of ${lease.id} will compensate (${cause}), and waits for its handler to end`);
+        isCauseLogged = true;
+        attempt.onSagaCause(cause);
       } catch (error) {
         if (signal.aborted) return;
         logger.warn(`cannot extend the lease of ${lease.id}, which may arrive again: ${String(error)}`);

@@ -19,7 +19,10 @@ export interface MessageOptions {
 }
 
 /** The step of a saga that a message does or undoes. */
-export type SagaContext = Schemas["SagaContext"];
+export type SagaContext = Omit<Schemas["SagaContext"], "signals"> & {
+  /** The values of the signals that have come, by step. */
+  signals: Record<string, unknown>;
+};
 
 /** The run that has sent a message. */
 export interface ScheduleRun {
@@ -44,7 +47,7 @@ export interface Message<Content = unknown> {
   tracestate?: string;
   saga?: SagaContext;
   schedule?: ScheduleRun;
-  /** Aborts when the handler times out, is cut off by a shutdown, or loses its lease. */
+  /** Aborts when the handler times out, is cut off by a shutdown, loses its lease, or holds up its saga. */
   signal: AbortSignal;
 }
 
@@ -83,7 +86,7 @@ export type Envelope = Omit<Schemas["ReceivedMessage"], "lease_until" | "target_
 };
 
 export function fromEnvelope(envelope: Envelope): Omit<Message, "signal"> {
-  const { schedule } = envelope;
+  const { saga, schedule } = envelope;
   return {
     id: envelope.id,
     type: envelope.message_type,
@@ -98,7 +101,7 @@ export function fromEnvelope(envelope: Envelope): Omit<Message, "signal"> {
     publicationId: envelope.publication_id ?? undefined,
     traceparent: envelope.traceparent ?? undefined,
     tracestate: envelope.tracestate ?? undefined,
-    saga: envelope.saga ?? undefined,
+    saga: saga ? { ...saga, signals: saga.signals ?? {} } : undefined,
     schedule: schedule ? { name: schedule.name, scheduledAt: new Date(schedule.scheduled_at) } : undefined,
   };
 }

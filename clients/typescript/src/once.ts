@@ -7,6 +7,9 @@ import { awaitResult, encodeReply } from "./outcome.js";
 const COMMITTED_EARLY =
   "an earlier attempt committed by itself, and did not finish: check its work, and delete its row in hub_inbox before a replay";
 
+/** The database of each handler that `once` has returned. */
+export const onceDatabases = new WeakMap<object, Database<unknown>>();
+
 /** Runs the handler, unless the message is a repeat. Resolves to the reply. */
 export function runOnce<Connection, Content>(
   database: Database<Connection>,

@@ -14,6 +14,8 @@ export const NO_REPLY = "null";
 export const DROPPED_REPLY = '{"hub_reply_dropped":true}';
 
 const MAX_REPLY_BYTES = 64 << 10;
+const MAX_SAGA_REPLY_BYTES = 4096;
+const NULL_REPLY = "later steps and the end message get null";
 /** As in `{ results: await Promise.allSettled(…) }`. */
 const ERROR_DEPTH = 2;
 const MAX_REASON_CHARS = 1024;
@@ -143,7 +145,17 @@ export function encodeReply(message: Message, result: unknown, maxBytes = MAX_RE
     cause = String(error);
   }
 
+  if (message.saga?.phase === "action") cause += `; ${NULL_REPLY}`;
   const logger = currentAttempt.getStore()?.logger ?? console;
   logger.warn(`${message.id} is done, but its reply is dropped: ${cause}`);
   return message.saga ? NO_REPLY : DROPPED_REPLY;
+}
+
+export function warnOfLongSagaReply({ id, saga }: Message, reply: string, logger: Logger): void {
+  const size = saga?.phase === "action" ? Buffer.byteLength(reply) : 0;
+  if (size > MAX_SAGA_REPLY_BYTES)
+    logger.warn(
+      `${id} is done, but its reply has ${size} bytes, ` +
+        `and a saga keeps at most ${MAX_SAGA_REPLY_BYTES}: ${NULL_REPLY}`,
+    );
 }

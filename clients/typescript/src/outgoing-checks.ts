@@ -6,16 +6,25 @@
 
 import { stringify } from "./json.js";
 import type { MessageOptions } from "./message.js";
-import type { SagaOptions } from "./sagas.js";
+import {
+  MAX_WAIT_DAYS,
+  requireSelector,
+  type SagaOptions,
+  type SagaSelector,
+  type SignalOptions,
+} from "./sagas.js";
 import type { Schemas } from "./schema.js";
 
 /** Throws unless the JSON value is valid. */
 type Check = (value: unknown, path: string) => void;
 
 const NAME = /^[a-z0-9][a-z0-9._-]{0,99}$/;
-const YEAR_SECONDS = 31_536_000;
+const DAY_SECONDS = 86_400;
+const YEAR_SECONDS = 365 * DAY_SECONDS;
 const MAX_STEPS = 20;
 const MAX_SAGA_BYTES = 64 << 10;
+const MAX_SIGNAL_BYTES = 4096;
+const MAX_DEPTH = 128;
 const EXCLUSIVE = [
   ["orderingKey", "delaySeconds"],
   ["orderingKey", "deliverAt"],
@@ -40,6 +49,9 @@ const object = rule(
 const messageType = printableText(100);
 const idempotencyKey = text(255);
 const tenant = printableText(128);
+const sagaKey = printableText(128);
+/** Not only a UUID, because a test without a hub may use any id. */
+const sagaId = printableText(128);
 const priority = integer(0, 9);
 const maxRetries = integer(0, 100);
 
@@ -58,19 +70,31 @@ const messageOptions = fields({}, {
 } satisfies Record<keyof MessageOptions, Check>);
 
 const sagaOptions = fields({}, {
+  key: sagaKey,
   idempotencyKey,
   timeoutSeconds: integer(1, 604_800),
   onEnd: fields({ message_type: messageType }, { context: json }),
   tenant,
 } satisfies Record<keyof SagaOptions, Check>);
 
+const abortOptions = fields({}, { key: sagaKey, id: sagaId } satisfies Record<keyof SagaSelector, Check>);
+
+const signalOptions = fields({}, {
+  key: sagaKey,
+  id: sagaId,
+  value: json,
+  reject: text(1024),
+  sender: name,
+} satisfies Record<keyof SignalOptions, Check>);
+
 const stepMessage = fields(
   { message_type: messageType, content: json },
   { metadata, priority, max_retries: maxRetries },
 );
-const step = fields(
-  { name, target_service: name, action: stepMessage },
-  { compensation: stepMessage, pivot: boolean },
+const wait = fields({ timeout_seconds: integer(1, MAX_WAIT_DAYS * DAY_SECONDS) }, {});
+const stepFields = fields(
+  { name },
+  { target_service: name, action: stepMessage, compensation: stepMessage, wait, pivot: boolean },
 );
 
 export function checkMessage(
@@ -92,8 +116,29 @@ export function checkMessage(
 export function checkSaga(saga: Schemas["SagaInput"], options: SagaOptions): void {
   sagaOptions(asSent(options), "options");
   checkSteps(asSent(saga).steps);
-  if (Buffer.byteLength(stringify(saga)) > MAX_SAGA_BYTES)
+  if (Buffer.byteLength(stringify({ ...saga, key: options.key ?? undefined })) > MAX_SAGA_BYTES)
     throw new TypeError("a saga must have at most 64 KiB");
+}
+
+export function checkSignal(step: string, options: SignalOptions): void {
+  name(step, "the step");
+  // Not `asSent`: a reason that it drops, such as a function, would turn a rejection into a yes.
+  signalOptions(options, "options");
+  requireSelector(options);
+
+  if (!isSet(options.value)) return;
+  if (isSet(options.reject)) throw new TypeError("value cannot be combined with reject");
+
+  const value = stringify(options.value);
+  if (Buffer.byteLength(value) > MAX_SIGNAL_BYTES)
+    throw new TypeError(`options.value must have at most ${MAX_SIGNAL_BYTES} bytes as JSON`);
+  if (isDeeper(JSON.parse(value), MAX_DEPTH))
+    throw new TypeError(`options.value must be nested at most ${MAX_DEPTH} levels deep`);
+}
+
+export function checkAbort(options: SagaSelector): void {
+  abortOptions(options, "options");
+  requireSelector(options);
 }
 
 function checkSteps(steps: Schemas["SagaStepInput"][]): void {
@@ -102,7 +147,7 @@ function checkSteps(steps: Schemas["SagaStepInput"][]): void {
 
   for (const [index, current] of steps.entries()) {
     const path = `steps[${index}]`;
-    step(current, path);
+    checkStep(current, path);
 
     const earlier = steps.slice(0, index);
     if (earlier.some((other) => other.name === current.name))
@@ -115,7 +160,18 @@ function checkSteps(steps: Schemas["SagaStepInput"][]): void {
       throw new TypeError(
         `${path}.compensation would never be sent: the pivot and later steps are not undone`,
       );
+    if ((isAfterPivot || current.pivot) && current.wait)
+      throw new TypeError(`${path}.wait is not allowed: the pivot and later steps cannot wait`);
   }
+}
+
+function checkStep(step: Schemas["SagaStepInput"], path: string): void {
+  stepFields(step, path);
+
+  if (step.action) name(step.target_service, `${path}.target_service`);
+  else if (!step.wait) throw new TypeError(`${path} needs an action or a wait`);
+  else if (step.target_service) throw new TypeError(`${path}.target_service needs an action`);
+  else if (step.compensation) throw new TypeError(`${path}.compensation needs an action`);
 }
 
 function metadata(value: unknown, path: string): void {
@@ -172,6 +228,11 @@ function rule(requirement: string, isValid: (value: unknown) => boolean): Check 
 /** The hub sees no `undefined`, and the result of each `toJSON`. */
 function asSent<T extends object>(value: T): T {
   return JSON.parse(stringify(value)) as T;
+}
+
+function isDeeper(value: unknown, levels: number): boolean {
+  if (typeof value !== "object" || value === null) return false;
+  return levels === 0 || Object.values(value).some((item) => isDeeper(item, levels - 1));
 }
 
 function isSet(value: unknown): boolean {

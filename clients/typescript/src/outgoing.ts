@@ -1,4 +1,4 @@
-/** Sends messages and starts sagas by inserting them into `hub_outgoing`, from where `message-hub relay` takes them. */
+/** Inserts messages and the calls about sagas into `hub_outgoing`, where `message-hub relay` finds them. */
 
 import type { Executor } from "./adapter.js";
 import { currentAttempt } from "./attempt.js";
@@ -6,10 +6,17 @@ import { detectExecutor } from "./drivers/detect.js";
 import { stringify } from "./json.js";
 import { toInput } from "./message-input.js";
 import type { MessageOptions } from "./message.js";
-import { checkMessage, checkSaga } from "./outgoing-checks.js";
+import { checkAbort, checkMessage, checkSaga, checkSignal } from "./outgoing-checks.js";
 import { inherited } from "./propagation.js";
 import { warnIfNoRelay } from "./relay-check.js";
-import { toSagaInput, type SagaOptions } from "./sagas.js";
+import { recordSignal } from "./saga-signals.js";
+import {
+  toSagaInput,
+  toSignalInput,
+  type SagaOptions,
+  type SagaSelector,
+  type SignalOptions,
+} from "./sagas.js";
 import type { Schemas } from "./schema.js";
 import { Scope } from "./scope.js";
 import { traceSend } from "./tracing.js";
@@ -20,6 +27,8 @@ const INSERT =
 const RETURNING_MAY_READ = `RETURNING has_table_privilege('hub_outgoing', 'SELECT')
   AND current_setting('transaction_isolation') <> 'serializable' AS readable`;
 const RELAY_CHECK_MS = 60_000;
+const UUID =
+  /^(?:urn:uuid:|\{)?([0-9a-f]{8})-?([0-9a-f]{4})-?([0-9a-f]{4})-?([0-9a-f]{4})-?([0-9a-f]{12})\}?$/i;
 
 let nextRelayCheck = 0;
 
@@ -56,7 +65,7 @@ export class Outgoing {
     return traceSend([message], () => this.#insert(message));
   }
 
-  /** Adds the start of a saga. It has no id before the commit: use `onEnd` to learn how it ends. */
+  /** Adds the start of a saga. It has no id before the commit: name it with `key`, and use `onEnd`. */
   startSaga(steps: Schemas["SagaStepInput"][], options: SagaOptions = {}): Promise<void> {
     // The relay puts the key into a header as it is, so it needs the form that `Hub.startSaga` gives it.
     const given = options.idempotencyKey ?? undefined;
@@ -64,7 +73,32 @@ export class Outgoing {
     const saga = toSagaInput(steps, options);
     checkSaga(saga, { ...options, idempotencyKey });
 
-    return traceSend([], () => this.#insert({ saga, idempotency_key: idempotencyKey }));
+    const row = { saga, key: options.key ?? undefined, idempotency_key: idempotencyKey };
+    return traceSend([], () => this.#insert(row));
+  }
+
+  /**
+   * Adds the signal that a step waits for.
+   *
+   * With `id` and without `reject`, it locks the step's record until the transaction ends, so a compensation
+   * sees what the transaction writes. After a compensation, it throws `SagaStepCompensated` instead.
+   */
+  signalSaga(step: string, options: SignalOptions): Promise<void> {
+    checkSignal(step, options);
+    // It only says whose key this is.
+    const sender = options.key ? options.sender : undefined;
+    const signal = { ...toSignalInput(step, options), sender_service: sender ?? undefined };
+    const row = { saga_signal: signal, ...selectorFields(options) };
+    const insert = () => this.#insert(row);
+
+    if (!row.saga_id || options.reject) return insert();
+    return recordSignal(this.executor, row.saga_id, step, insert);
+  }
+
+  /** Adds the abort of a saga. If that comes too late, the end message says `completed`. */
+  abortSaga(options: SagaSelector): Promise<void> {
+    checkAbort(options);
+    return this.#insert({ saga_abort: {}, ...selectorFields(options) });
   }
 
   #insert(message: object): Promise<void> {
@@ -93,4 +127,13 @@ export class Outgoing {
       if (error instanceof Error && "severity" in error) throw error;
     }
   }
+}
+
+function selectorFields({ key, id }: SagaSelector): { key?: string; saga_id?: string } {
+  // The hub takes any spelling of a UUID, but the record of a step has only one.
+  const uuid = UUID.exec(id ?? "")
+    ?.slice(1)
+    .join("-")
+    .toLowerCase();
+  return { key: key ?? undefined, saga_id: uuid ?? id ?? undefined };
 }

@@ -6,6 +6,7 @@ import { timestampAgo, type SqlValue } from "./adapter.js";
 import type { Database } from "./database.js";
 import { codes, hasCode } from "./errors.js";
 import type { Hub } from "./hub.js";
+import { MAX_WAIT_DAYS } from "./sagas.js";
 import type { Schemas } from "./schema.js";
 import type { RecordTable } from "./tables.js";
 import { DAY_MS } from "./timers.js";
@@ -27,6 +28,19 @@ const CLOCK_SKEW_MS = DAY_MS;
 const MESSAGE_ENDED = ["delivered", "cancelled", "expired", "discarded"];
 const SAGA_ENDED = ["completed", "compensated"];
 
+/** The SQL condition for the records that are old enough to be pruned, and its parameters. */
+export function oldRecords(table: RecordTable, olderThanDays: number): { isOld: string; cutoffs: string[] } {
+  const cutoff = timestampAgo(olderThanDays * DAY_MS);
+  if (table === "hub_branch") return { isOld: "updated_at < ? AND state <> 'prepared'", cutoffs: [cutoff] };
+  if (table !== "hub_saga_step") return { isOld: "updated_at < ?", cutoffs: [cutoff] };
+
+  // A signal can come long after its saga has ended, and must still find that it is too late.
+  return {
+    isOld: "updated_at < ? AND (state NOT IN ('compensated', 'refused') OR updated_at < ?)",
+    cutoffs: [cutoff, timestampAgo((olderThanDays + MAX_WAIT_DAYS) * DAY_MS)],
+  };
+}
+
 /** No transaction is open while it asks the hub. */
 export class Pruner {
   constructor(
@@ -37,11 +51,10 @@ export class Pruner {
 
   async prune(table: RecordTable, olderThanDays = RETENTION_DAYS): Promise<void> {
     const key = KEYS[table];
-    const cutoff = timestampAgo(olderThanDays * DAY_MS);
-    const isOld = table === "hub_branch" ? "updated_at < ? AND state <> 'prepared'" : "updated_at < ?";
+    const { isOld, cutoffs } = oldRecords(table, olderThanDays);
     const change = async (statement: string, ids: string[]) => {
       const sql = `${statement} WHERE ${isOld} AND ${key} IN (${ids.map(() => "?").join()})`;
-      if (ids.length > 0) await this.#query(sql, [cutoff, ...ids]);
+      if (ids.length > 0) await this.#query(sql, [...cutoffs, ...ids]);
     };
 
     const nextBatch = `SELECT DISTINCT ${key} AS id FROM ${table} WHERE ${isOld} AND ${key} > ?
@@ -49,7 +62,7 @@ export class Pruner {
     let hasEnded: EndTest | undefined;
     let last = "";
     for (;;) {
-      const rows = await this.#query(nextBatch, [cutoff, last]);
+      const rows = await this.#query(nextBatch, [...cutoffs, last]);
       if (rows.length === 0) return;
       hasEnded ??= await this.#endTest(table);
       if (!hasEnded) return;

@@ -33,7 +33,7 @@ export interface ReceiverOptions {
   secret?: string | string[];
   /** Drops repeats; default: a `MemoryInbox`. */
   inbox?: Inbox;
-  /** Answers check-backs about an outbox. */
+  /** Answers check-backs about an outbox, and records the compensations of saga steps that wait. */
   database?: Database<unknown>;
   /** Answers the calls of transactions. */
   // eslint-disable-next-line @typescript-eslint/no-explicit-any -- `unknown` would spread to an inline participant.
@@ -73,12 +73,14 @@ export class Receiver {
       throw new TypeError("inbox needs the methods get and set. For a database, use database.once");
 
     // Messages are handled all the same, so these are only warnings.
-    if (database && typeof database.outboxState !== "function")
+    const isDatabase = typeof database?.outboxState === "function";
+    if (database && !isDatabase)
       logger.warn("`database` cannot answer check-backs: pass a Database of the SDK, not your ORM or pool");
     if (participant && typeof participant.answer !== "function")
       logger.warn("`participant` cannot answer transactions: pass new Participant(database, steps)");
 
     this.handlers = new Handlers(inbox, logger, handlerTimeoutMs, rejectUnreadable);
+    if (isDatabase) this.handlers.addDatabase(database);
     this.#secrets = [secret].flat();
     this.database = database;
     this.#participant = participant;

@@ -1,13 +1,26 @@
 /** A participant of sagas: the state table of its steps. */
 
+import type { Logger } from "./config.js";
 import type { Database } from "./database.js";
 import { Reject, type Message, type SagaContext } from "./message.js";
 import { awaitResult, encodeReply, requireDone } from "./outcome.js";
+import { isMissingTable } from "./tables.js";
+import { warnOnce } from "./warnings.js";
 
 type StepRow =
-  | { state: "new" | "compensated"; reply: string | null }
+  | { state: "new" | "signalled" | "compensated"; reply: string | null }
   /** After a refusal, `reply` is the reason. */
   | { state: "done" | "refused"; reply: string };
+
+/**
+ * Goes before the `reply` of a record that is `compensated` although its handler is still to run. A receiver
+ * cannot see a `once` inside another function, and that `once` would otherwise skip the compensation.
+ * Both SDKs read it.
+ */
+const STILL_TO_UNDO = "undo:";
+const NO_TABLE =
+  "there is no table hub_saga_step, so outgoing(tx).signalSaga cannot learn that a step " +
+  "was compensated: create the SDK's tables";
 
 /** Runs the handler, if the step's state asks for it. Resolves to the reply. */
 export async function runStep<Connection, Content>(
@@ -17,7 +30,7 @@ export async function runStep<Connection, Content>(
   handler: (message: Message<Content>, connection: Connection) => unknown,
 ): Promise<unknown> {
   async function act(row: StepRow, connection: Connection): Promise<StepRow> {
-    if (row.state !== "new") return row;
+    if (row.state !== "new" && row.state !== "signalled") return row;
     try {
       // The compensation gets even a reply that is too long for the hub.
       const reply = await database.transaction(
@@ -36,12 +49,16 @@ export async function runStep<Connection, Content>(
     if (row.state === "new" && Object.hasOwn(saga.replies, saga.step)) {
       throw new Reject("the action is done, but has no record here: does its handler use `once`?");
     }
-    if (row.state === "done") {
+
+    const isDue = row.state === "compensated" && row.reply?.startsWith(STILL_TO_UNDO);
+    const reply = isDue ? row.reply?.slice(STILL_TO_UNDO.length) || null : row.reply;
+    // A signal proves an effect, such as a payment, even if the action's transaction has never committed.
+    if (isDue || row.state === "done" || row.state === "signalled") {
       // The hub lacks this reply if the action's response was lost.
-      const replies = { ...saga.replies, [saga.step]: JSON.parse(row.reply) as unknown };
+      const replies = reply ? { ...saga.replies, [saga.step]: JSON.parse(reply) as unknown } : saga.replies;
       requireDone(await awaitResult(handler({ ...message, saga: { ...saga, replies } }, connection)));
     }
-    return { ...row, state: "compensated" };
+    return { state: "compensated", reply };
   }
 
   const row = await database.transaction(async (connection) => {
@@ -54,6 +71,9 @@ export async function runStep<Connection, Content>(
       key,
     );
     const after = await (saga.phase === "action" ? act(before, connection) : compensate(before, connection));
+    // The compensation of a refused step is skipped, but what a signal has reported must still be undone.
+    if (before.state === "signalled" && after.state === "refused") return after;
+
     const update = "UPDATE hub_saga_step SET state = ?, reply = ? WHERE saga_id = ? AND step = ?";
     await database.query(connection, update, [after.state, after.reply, ...key]);
     return after;
@@ -63,4 +83,23 @@ export async function runStep<Connection, Content>(
   if (row.state === "done") return JSON.parse(row.reply);
   // Only now, because a refusal must be committed, too.
   throw new Reject(row.state === "refused" ? row.reply : "the step is compensated already");
+}
+
+/** Commits `compensated` before a handler without `once` runs. From then on, a signal throws. */
+export async function recordCompensation(
+  database: Database<unknown>,
+  { id, step }: SagaContext,
+  logger: Logger,
+): Promise<void> {
+  const sql = `INSERT INTO hub_saga_step (saga_id, step, state) VALUES (?, ?, 'compensated')
+    ON CONFLICT (saga_id, step) DO UPDATE SET state = 'compensated', updated_at = CURRENT_TIMESTAMP,
+    reply = CASE WHEN hub_saga_step.state IN ('done', 'signalled')
+      THEN '${STILL_TO_UNDO}' || coalesce(hub_saga_step.reply, '') ELSE hub_saga_step.reply END`;
+
+  try {
+    await database.transaction((connection) => database.query(connection, sql, [id, step]), { within: null });
+  } catch (error) {
+    if (!isMissingTable(error)) throw error;
+    warnOnce(logger, NO_TABLE);
+  }
 }

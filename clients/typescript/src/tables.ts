@@ -2,6 +2,7 @@
 
 import type { Dialect } from "./adapter.js";
 
+const UNDEFINED_TABLE = "42P01";
 const UPDATED_AT = "updated_at TIMESTAMPTZ NOT NULL DEFAULT CURRENT_TIMESTAMP";
 
 const COLUMNS = {
@@ -27,6 +28,13 @@ export const RECORD_TABLES = Object.keys(COLUMNS) as RecordTable[];
 
 export function recordTableSql(name: RecordTable): string {
   return `CREATE TABLE IF NOT EXISTS ${name} (${COLUMNS[name]});`;
+}
+
+/** Whether a statement has failed because its table does not exist. An ORM wraps the error of its driver. */
+export function isMissingTable(error: unknown): boolean {
+  if (!(error instanceof Error)) return false;
+  if ("code" in error && error.code === UNDEFINED_TABLE) return true;
+  return error.message.includes("no such table:") || isMissingTable(error.cause);
 }
 
 /** The table of `message-hub relay --print-schema`. */

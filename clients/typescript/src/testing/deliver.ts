@@ -9,7 +9,7 @@ import { DROPPED_REPLY } from "../outcome.js";
 import type { Receiver } from "../receiver.js";
 
 interface MessageFields extends Partial<Omit<Message, "type" | "content" | "signal" | "saga">> {
-  /** `id` and `step` tie a compensation to its action. By default, it is an action without earlier replies. */
+  /** `id` and `step` tie a compensation to its action. Default: an action without replies or signals. */
   saga?: Pick<SagaContext, "id" | "step"> & Partial<SagaContext>;
 }
 

@@ -1,8 +1,8 @@
-/** Finds the sagas that will still send a message. */
+/** Finds the sagas that will still send a message without a signal. */
 
 import { codes, hasCode } from "../errors.js";
 import type { Hub } from "../hub.js";
-import { SAGA_ACTIVE } from "../sagas.js";
+import { listSagas, SAGA_ACTIVE } from "../sagas.js";
 import type { Schemas } from "../schema.js";
 import { path } from "../transport.js";
 
@@ -24,8 +24,8 @@ export class OpenSagas {
 }
 
 async function list(hub: Hub, status: string): Promise<string[]> {
-  const { items } = await hub.call<Schemas["SagaPage"]>("GET", `/sagas?status=${status}&limit=1000`);
-  return items.map(({ id }) => id);
+  const sagas = await listSagas(hub, { status, limit: "1000" });
+  return sagas.filter((saga) => !saga.waiting_until).map(({ id }) => id);
 }
 
 /** The hub stores the message of `onEnd` a moment after its saga has ended. */

@@ -7,15 +7,23 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { isDeepStrictEqual, promisify } from "node:util";
 
+import { refuseUnknown } from "../config.js";
 import { Hub } from "../hub.js";
 import type { Receiver } from "../receiver.js";
+import type { SignalOptions } from "../sagas.js";
 import type { Schemas } from "../schema.js";
 import { sleep } from "../timers.js";
+import { path } from "../transport.js";
 import { Failures } from "./failures.js";
 import { OpenSagas } from "./open-sagas.js";
 import { Relay } from "./relay.js";
+import { findSaga, type SagaSearch } from "./saga-search.js";
 
 const POLL_MS = 20;
+const TIMEOUT_MS = 30_000;
+
+type Saga = Schemas["SagaView"];
+type SagaWait = SagaSearch & { timeoutMs?: number };
 
 /**
  * An empty hub on free ports. `token` has every scope, and can act as any service.
@@ -102,8 +110,35 @@ export class HubServer {
     return (await promisify(execFile)(findProgram(), args, { env: { ...process.env, ...this.env } })).stdout;
   }
 
-  /** Waits until no saga runs, and no relay, service or topic has an open message, except held ones. */
-  async waitUntilIdle({ timeoutMs = 30_000 } = {}): Promise<void> {
+  /** Signals a step, as soon as the relays have sent their rows, one of which may start the saga. */
+  async signalSaga(step: string, { value, reject, ...search }: SignalOptions & SagaWait): Promise<Saga> {
+    const { id } = await this.#awaitSaga(search);
+    return this.client("operator").signalSaga(step, { id, value, reject });
+  }
+
+  /** Aborts a saga, as soon as the relays have sent their rows. */
+  async abortSaga(search: SagaWait): Promise<Saga> {
+    const { id } = await this.#awaitSaga(search);
+    return this.client("operator").abortSaga({ id });
+  }
+
+  /** Waits until a saga waits at the step, and then ends that wait as its timeout would. */
+  async expireWait(step: string, search: SagaWait): Promise<Saga> {
+    const { id } = await this.#awaitSaga(search, (saga) => {
+      const found = saga.steps.find(({ name, wait }) => name === step && wait);
+      if (!found) throw new Error(`the saga ${saga.id} has no step ${step} that waits`);
+
+      // If the saga has gone past the wait, the hub's refusal says so.
+      return saga.status !== "running" || !["pending", "running"].includes(found.status);
+    });
+    return this.client("operator").call("POST", path("sagas", id, "expire"), { step });
+  }
+
+  /**
+   * Waits until no saga runs, and no relay, service or topic has an open message.
+   * It does not wait for held messages, or for a saga that waits for a signal.
+   */
+  async waitUntilIdle({ timeoutMs = TIMEOUT_MS } = {}): Promise<void> {
     const operator = this.client("operator");
     const deadline = performance.now() + timeoutMs;
     let previous: unknown;
@@ -145,6 +180,27 @@ export class HubServer {
       await this.stop();
     }
     this.#failures.throwFirst();
+  }
+
+  async #awaitSaga(
+    { key, id, sender, timeoutMs = TIMEOUT_MS, ...rest }: SagaWait,
+    isReady: (saga: Saga) => boolean = () => true,
+  ): Promise<Saga> {
+    refuseUnknown(rest);
+    const operator = this.client("operator");
+    const deadline = performance.now() + timeoutMs;
+    for (;;) {
+      const [unsent] = (await Promise.all(this.#relays.map((relay) => relay.unsent()))).flat();
+      const saga = await findSaga(operator, { key, id, sender });
+      if (saga && !unsent && isReady(saga)) return saga;
+
+      this.#failures.throwFirst();
+      if (performance.now() > deadline) {
+        const reason = saga ? `it is still at the step ${saga.step}` : "no saga has this key";
+        throw new Error(`gave up waiting for the saga ${id ?? key}: ${unsent ?? reason}`);
+      }
+      await sleep(POLL_MS);
+    }
   }
 }
 
