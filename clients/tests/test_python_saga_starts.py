@@ -14,6 +14,7 @@ from support import pull_service, unique_name
 ACTION = {"message_type": "charge", "content": 60}
 STEP = {"name": "pay", "target_service": "tester", "action": ACTION}
 PIVOT = STEP | {"name": "ship", "pivot": True}
+WAIT = {"name": "approve", "wait": {"timeout_seconds": 60}}
 
 
 class Psycopg(Orm):
@@ -77,6 +78,16 @@ def test_a_handler_that_fails_twice_starts_one_saga_and_learns_its_end(hub_serve
         ({"steps": [STEP | {"action": ACTION | {"content": "x" * 70_000}}]}, "64 KiB"),
         ({"steps": [PIVOT, STEP | {"pivot": True}]}, "at most one pivot"),
         ({"steps": [PIVOT | {"compensation": ACTION}]}, "would never be sent"),
+        ({"steps": [{"name": "pay"}]}, "needs an action or a wait"),
+        ({"steps": [WAIT | {"action": ACTION}]}, "target_service is missing"),
+        ({"steps": [WAIT | {"target_service": "tester"}]}, "target_service needs an action"),
+        ({"steps": [WAIT | {"compensation": ACTION}]}, "compensation needs an action"),
+        ({"steps": [STEP | {"wait": {}}]}, "wait.timeout_seconds is missing"),
+        ({"steps": [STEP | {"wait": {"timeout_seconds": 7_776_001}}]}, "from 1 to 7776000"),
+        ({"steps": [PIVOT | {"wait": WAIT["wait"]}]}, "steps.0..wait is not allowed"),
+        ({"steps": [PIVOT, WAIT]}, "steps.1..wait is not allowed"),
+        ({"steps": [STEP], "key": "k" * 129}, "key must have 1 to 128 characters"),
+        ({"steps": [STEP], "key": "a\nb"}, "control characters"),
         ({"steps": [STEP], "timeout_seconds": 0.5}, "whole number"),
         ({"steps": [STEP], "idempotency_key": "k" * 256}, "1 to 255 characters"),
         ({"steps": [STEP], "on_end": "checkout.ended"}, "on_end must be a dict"),
