@@ -19,6 +19,7 @@ import type { Schemas } from "./schema.js";
 type Check = (value: unknown, path: string) => void;
 
 const NAME = /^[a-z0-9][a-z0-9._-]{0,99}$/;
+const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
 const DAY_SECONDS = 86_400;
 const YEAR_SECONDS = 365 * DAY_SECONDS;
 const MAX_STEPS = 20;
@@ -50,8 +51,7 @@ const messageType = printableText(100);
 const idempotencyKey = text(255);
 const tenant = printableText(128);
 const sagaKey = printableText(128);
-/** Not only a UUID, because a test without a hub may use any id. */
-const sagaId = printableText(128);
+const sagaId = rule("be a UUID", (value) => typeof value === "string" && UUID.test(value));
 const priority = integer(0, 9);
 const maxRetries = integer(0, 100);
 

@@ -27,8 +27,6 @@ const INSERT =
 const RETURNING_MAY_READ = `RETURNING has_table_privilege('hub_outgoing', 'SELECT')
   AND current_setting('transaction_isolation') <> 'serializable' AS readable`;
 const RELAY_CHECK_MS = 60_000;
-const UUID =
-  /^(?:urn:uuid:|\{)?([0-9a-f]{8})-?([0-9a-f]{4})-?([0-9a-f]{4})-?([0-9a-f]{4})-?([0-9a-f]{12})\}?$/i;
 
 let nextRelayCheck = 0;
 
@@ -130,10 +128,6 @@ export class Outgoing {
 }
 
 function selectorFields({ key, id }: SagaSelector): { key?: string; saga_id?: string } {
-  // The hub takes any spelling of a UUID, but the record of a step has only one.
-  const uuid = UUID.exec(id ?? "")
-    ?.slice(1)
-    .join("-")
-    .toLowerCase();
-  return { key: key ?? undefined, saga_id: uuid ?? id ?? undefined };
+  // The record of a step has the id in lower case.
+  return { key: key ?? undefined, saga_id: id?.toLowerCase() };
 }

@@ -12,6 +12,11 @@ type StepRow =
   /** After a refusal, `reply` is the reason. */
   | { state: "done" | "refused"; reply: string };
 
+/** Locks the row, even a new one. The state `new` is never committed. */
+const LOCK = `INSERT INTO hub_saga_step (saga_id, step, state) VALUES (?, ?, 'new')
+  ON CONFLICT (saga_id, step) DO UPDATE SET updated_at = CURRENT_TIMESTAMP RETURNING state, reply`;
+const UPDATE = "UPDATE hub_saga_step SET state = ?, reply = ? WHERE saga_id = ? AND step = ?";
+
 /**
  * Goes before the `reply` of a record that is `compensated` although its handler is still to run. A receiver
  * cannot see a `once` inside another function, and that `once` would otherwise skip the compensation.
@@ -63,19 +68,12 @@ export async function runStep<Connection, Content>(
 
   const row = await database.transaction(async (connection) => {
     const key = [saga.id, saga.step];
-    // Locks the row, even a new one. The state `new` is never committed.
-    const [before] = await database.query<[StepRow]>(
-      connection,
-      `INSERT INTO hub_saga_step (saga_id, step, state) VALUES (?, ?, 'new')
-       ON CONFLICT (saga_id, step) DO UPDATE SET updated_at = CURRENT_TIMESTAMP RETURNING state, reply`,
-      key,
-    );
+    const [before] = await database.query<[StepRow]>(connection, LOCK, key);
     const after = await (saga.phase === "action" ? act(before, connection) : compensate(before, connection));
     // The compensation of a refused step is skipped, but what a signal has reported must still be undone.
     if (before.state === "signalled" && after.state === "refused") return after;
 
-    const update = "UPDATE hub_saga_step SET state = ?, reply = ? WHERE saga_id = ? AND step = ?";
-    await database.query(connection, update, [after.state, after.reply, ...key]);
+    await database.query(connection, UPDATE, [after.state, after.reply, ...key]);
     return after;
   });
 
@@ -88,16 +86,21 @@ export async function runStep<Connection, Content>(
 /** Commits `compensated` before a handler without `once` runs. From then on, a signal throws. */
 export async function recordCompensation(
   database: Database<unknown>,
-  { id, step }: SagaContext,
+  saga: SagaContext,
   logger: Logger,
 ): Promise<void> {
-  const sql = `INSERT INTO hub_saga_step (saga_id, step, state) VALUES (?, ?, 'compensated')
-    ON CONFLICT (saga_id, step) DO UPDATE SET state = 'compensated', updated_at = CURRENT_TIMESTAMP,
-    reply = CASE WHEN hub_saga_step.state IN ('done', 'signalled')
-      THEN '${STILL_TO_UNDO}' || coalesce(hub_saga_step.reply, '') ELSE hub_saga_step.reply END`;
+  async function record(connection: unknown): Promise<void> {
+    const key = [saga.id, saga.step];
+    const [{ state, reply }] = await database.query<[StepRow]>(connection, LOCK, key);
+    if (state === "compensated" || state === "refused") return;
+
+    const hasEffect = state !== "new" || Object.hasOwn(saga.replies, saga.step);
+    const marked = hasEffect ? STILL_TO_UNDO + (reply ?? "") : null;
+    await database.query(connection, UPDATE, ["compensated", marked, ...key]);
+  }
 
   try {
-    await database.transaction((connection) => database.query(connection, sql, [id, step]), { within: null });
+    await database.transaction(record, { within: null });
   } catch (error) {
     if (!isMissingTable(error)) throw error;
     warnOnce(logger, NO_TABLE);
