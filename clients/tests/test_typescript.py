@@ -27,6 +27,9 @@ def url(database, tmp_path):
         ("maintenance", "postgres-js", "postgres"),
         ("maintenance", "libsql", "sqlite"),
         ("pg", "node-postgres", "postgres"),
+        ("signals", "node-postgres", "postgres"),
+        ("signals", "postgres-js", "postgres"),
+        ("signals", "libsql", "sqlite"),
     ],
     indirect=["database"],
 )

@@ -4,7 +4,16 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import Sqlite from "libsql";
-import { Database, outgoing, Participant, Receiver, Retry, SQLiteDatabase } from "message-hub";
+import {
+  Database,
+  outgoing,
+  Participant,
+  Receiver,
+  Retry,
+  SagaStepCompensated,
+  schemaSql,
+  SQLiteDatabase,
+} from "message-hub";
 import { deliver } from "message-hub/testing";
 import { z } from "zod";
 
@@ -83,6 +92,7 @@ test("outgoing refuses a saga that no hub accepts", async () => {
   const step = (name, fields) => ({ name, target_service: "shop", action, ...fields });
   const twenty = Array.from({ length: 20 }, (_, index) => step(`s${index}`));
   const pivot = step("ship", { pivot: true });
+  const wait = { timeout_seconds: 7_776_000 };
 
   for (const [steps, error] of [
     [[], /1 to 20 steps/],
@@ -93,15 +103,72 @@ test("outgoing refuses a saga that no hub accepts", async () => {
     [[pivot, step("a", { pivot: true })], /second pivot/],
     [[pivot, step("a", { compensation: action })], /would never be sent/],
     [[step("a", { action: { ...action, content: "ä".repeat(33_000) } })], /64 KiB/],
+    [[{ name: "a" }], /steps\[0\] needs an action or a wait/],
+    [[{ name: "a", action }], /steps\[0\].target_service must/],
+    [[{ name: "a", wait, target_service: "shop" }], /target_service needs an action/],
+    [[{ name: "a", wait, compensation: action }], /compensation needs an action/],
+    [[{ name: "a", wait: {} }], /wait.timeout_seconds must/],
+    [[{ name: "a", wait: { timeout_seconds: 7_776_001 } }], /wait.timeout_seconds must/],
+    [[{ ...pivot, wait }], /cannot wait/],
+    [[pivot, { name: "a", wait }], /cannot wait/],
   ]) {
     await assert.rejects(start(steps), error);
   }
   await assert.rejects(start([pivot], { timeoutSeconds: 0 }), /timeoutSeconds must/);
   await assert.rejects(start([pivot], { idempotencyKey: "" }), /idempotencyKey must/);
+  await assert.rejects(start([pivot], { key: 7 }), /key must be a string/);
   await assert.rejects(start([pivot], { tenant: "a\nb" }), /tenant must have no control/);
   await assert.rejects(start([pivot], { onEnd: { messageType: "t" } }), /onEnd can have message_type/);
 
   await start(twenty, { timeoutSeconds: 604_800, onEnd: { message_type: "t" } });
+  await start([step("a", { wait }), { name: "b", wait }, pivot], { key: "k".repeat(128) });
+});
+
+test("outgoing refuses a signal or an abort that no hub accepts", async () => {
+  const signal = (...args) => database.transaction((db) => outgoing(db).signalSaga(...args));
+  const abort = (options) => database.transaction((db) => outgoing(db).abortSaga(options));
+  const key = "order-7";
+
+  for (const [options, error] of [
+    [{ value: 1 }, /its key or its id/],
+    [{ id: key }, /id must be a UUID/],
+    [{ key: "a\nb" }, /key must have no control/],
+    [{ key, value: false, reject: "no" }, /value cannot be combined with reject/],
+    [{ key, reject: "" }, /reject must be a string of 1 to 1024/],
+    [{ key, reject: true }, /reject must be a string/],
+    [{ key, value: "ä".repeat(2048) }, /value must have at most 4096 bytes/],
+    [{ key, value: JSON.parse("[".repeat(129) + "]".repeat(129)) }, /value must be nested at most 128/],
+    [{ key, value: handler }, /value must be a JSON value/],
+    [{ key, sender: "Shop" }, /sender must match/],
+    [{ key, rejected: "no" }, /unknown option: rejected/],
+  ]) {
+    await assert.rejects(signal("pay", options), error);
+  }
+  await assert.rejects(signal("Pay", { key }), /the step must match/);
+  await assert.rejects(abort({}), /its key or its id/);
+  await assert.rejects(abort({ id: key }), /id must be a UUID/);
+
+  await signal("pay", { key, value: "ä".repeat(2047) });
+});
+
+test("with a synchronous driver, a signal is inserted or throws before it returns", () => {
+  const connection = new Sqlite(":memory:");
+  const id = crypto.randomUUID();
+  connection.exec(schemaSql("sqlite"));
+  connection.exec(`INSERT INTO hub_saga_step (saga_id, step, state) VALUES ('${id}', 'pay', 'compensated')`);
+
+  connection.transaction(() => {
+    assert.throws(() => outgoing(connection).signalSaga("pay", { id }), SagaStepCompensated);
+    outgoing(connection).signalSaga("approve", { id });
+    connection.exec("DROP TABLE hub_saga_step");
+    outgoing(connection).signalSaga("pack", { id });
+  })();
+
+  const rows = connection.prepare("SELECT message FROM hub_outgoing ORDER BY id").all();
+  assert.deepEqual(
+    rows.map(({ message }) => JSON.parse(message).saga_signal.step),
+    ["approve", "pack"],
+  );
 });
 
 test("a pool causes a warning only if transactions hold all of it for long", async (t) => {
