@@ -26,6 +26,35 @@ FILLED_IN = [
     (r"http://127.0.0.1:8200", "$DEV_URL"),
 ]
 
+# Goes on from docs/sagas.md, with what that page only claims. Order 4 is compensated by then.
+SECOND_CHECKOUT = """
+```sh
+has_new_saga() { [ "$(web review 4)" != "$OLD" ]; }
+has_late_signal() { message-hub sagas get "$OLD" --output json | grep -q late_signal; }
+
+OLD=$(web review 4)
+web checkout 4; web checkout 4
+await has_new_saga
+NEW=$(web review 4)
+web approve 4 "$OLD"
+await has_late_signal
+message-hub sagas get "$NEW" --output json | grep -qv '"signal":'
+
+webhook "$NEW" ch_5
+web approve 4 "$NEW"
+```
+
+```text
+Courier: order 4, paid with ch_5
+Mail: order.completed 4
+```
+
+```sh
+[ "$(message-hub sagas list --key order-4 --output json | grep -o '"id":' | wc -l)" = 2 ]
+webhook "$(web review 3)" ch_3
+```
+"""
+
 
 def to_script(text):
     """Saves the files of the text and runs its commands. Waits for each output that it shows."""
@@ -49,7 +78,7 @@ def to_script(text):
 
 
 def follow(text, home):
-    """Does what the text says, and fails unless each output that it shows appears."""
+    """Does what the text says, and fails unless each output that it shows appears. Returns all output."""
     clone = home / "clone"
     for sdk in ("clients/python", "clients/typescript"):
         shutil.copytree(ROOT / sdk, clone / sdk, ignore=shutil.ignore_patterns("node_modules", "dist"))
@@ -65,6 +94,7 @@ def follow(text, home):
     with Process(["bash", "-ec", script], clone, env) as reader:
         reader.expect("all done", timeout=540)
         assert "Traceback" not in reader.output()
+    return (home / "output").read_text()
 
 
 def page(name, *, without=()):
@@ -80,4 +110,8 @@ def test_the_readme_and_the_guides_build_a_first_application(language, other, tm
     pages = [page(name, without=skipped) for name in ("start", language.lower(), "topics", "outbox", "sagas")]
     stop = page("start").partition("## Stop everything")[2]
 
-    follow("".join([(ROOT / "README.md").read_text(), *pages, stop]), tmp_path)
+    output = follow("".join([(ROOT / "README.md").read_text(), *pages, SECOND_CHECKOUT, stop]), tmp_path)
+
+    # The webhook of ch_3 came again after its compensation.
+    assert re.findall(r"Provider: refund (\w+)", output) == ["ch_3", "ch_4"]
+    assert re.findall(r"Courier: order (\d+)", output) == ["2", "4"]

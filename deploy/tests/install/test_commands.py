@@ -126,7 +126,7 @@ def commands(page: str) -> list[str]:
     """The commands of a guide, then of its reference page. Those for the Compose file have their own test."""
     text = "".join(path.read_text() for path in MANUAL if path.stem == page)
     # These need an SDK, so clients/tests/test_first_steps.py runs them.
-    text = re.sub(r"^## Example in (Python|TypeScript)\n.*?(?=^## )", "", text, flags=re.M | re.S)
+    text = re.sub(r"^## (Example in (Python|TypeScript)|Try it)\n.*?(?=^## )", "", text, flags=re.M | re.S)
     blocks = re.findall(r"^```sh\n(.*?)^```", text, re.M | re.S)
     own = [block.replace("\\\n", " ") for block in blocks if not block.startswith("cd deploy/compose")]
     return [line for block in own for line in block.splitlines() if line.strip()]
