@@ -68,6 +68,7 @@ pub(super) fn start(
     let (consumers, consumer_worker) = consumers::Ports {
         queue: Arc::clone(queue),
         registry: groups.state.clone(),
+        control: groups.proposals(),
         max_retries: context.settings.select(|config| config.delivery.max_retries),
         clock: context.dyn_clock(),
         stats: context.stats.clone(),

@@ -1,29 +1,36 @@
 //! Serves consumers: leases messages to those that pull, and settles acks and nacks by the rules of their
 //! service.
 
+mod recovery;
 #[cfg(test)]
 mod tests;
 mod waiting;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use hub_core::control::{Command, Reply};
 use hub_core::delivery::{
     Ack, AttemptOutcome, ConsumerLease, DeadReason, Nack, RetryPolicy, SettleOutcome, Settlement,
     retry_before_expiry,
 };
-use hub_core::id::ServiceName;
+use hub_core::id::{RequestId, ServiceName};
 use hub_core::message::Summary;
 use hub_core::port::{
-    AckOutcome, Claimed, Clock, ConsumerQueue, Consumers, IdSource, Receive, StoreError, Take,
+    AckOutcome, Claimed, Clock, ConsumerQueue, Consumers, IdSource, Receive, Replicator, RetryScope,
+    StoreError, Submitted, Take,
 };
 use hub_core::registry::{DeliveryMode, Service};
 use hub_core::reloadable::Reloadable;
 use hub_core::stats::{Flow, Recorder};
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use uuid::Uuid;
 
+use self::recovery::{Outcome, RecoveryDetector};
 pub use self::waiting::WaitingConsumers;
 use super::Registry;
 use super::dead_letter_log::{self, DeadLetterEvent};
@@ -36,6 +43,8 @@ const MAX_RECEIVED_BYTES: u64 = 16 << 20;
 /// How often to look for messages whose last lease has expired, and for how many of each service.
 const EXHAUSTED_SCAN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_EXHAUSTED_PER_SCAN: u32 = 100;
+/// How long the report of a recovery may take.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const EXHAUSTED: SettleOutcome = SettleOutcome::Dead(DeadReason::Exhausted);
 
@@ -45,6 +54,8 @@ pub struct Ports {
     pub queue: Arc<dyn ConsumerQueue>,
     /// The control state.
     pub registry: Registry,
+    /// Proposes commands.
+    pub control: Arc<dyn Replicator<Command, Reply>>,
     /// Retries after the first attempt, unless the message or the service says otherwise.
     pub max_retries: Reloadable<u8>,
     /// The clock.
@@ -68,7 +79,7 @@ impl Ports {
     ) -> Result<(Arc<ConsumerManager>, ConsumerWorker), prometheus::Error> {
         let waiting = Arc::new(WaitingConsumers::new(registry)?);
         let (dead, dead_letters) = unbounded_channel();
-        let manager = Arc::new(ConsumerManager { ports: self, waiting, dead });
+        let manager = Arc::new(ConsumerManager { ports: self, waiting, dead, recoveries: Mutex::default() });
         Ok((Arc::clone(&manager), ConsumerWorker { manager, dead_letters }))
     }
 }
@@ -78,6 +89,7 @@ pub struct ConsumerManager {
     ports: Ports,
     waiting: Arc<WaitingConsumers>,
     dead: UnboundedSender<DeadLetterEvent>,
+    recoveries: Mutex<RecoveryDetector>,
 }
 
 impl ConsumerManager {
@@ -189,6 +201,37 @@ impl ConsumerManager {
         Ok(())
     }
 
+    /// The pull services that have recovered since the last call. A push service that defers its messages
+    /// acks too, but its health check and its circuit breaker say when it is back.
+    fn recovered_services(&self) -> Vec<ServiceName> {
+        let mut recovered = self.recoveries.lock().end_interval(self.ports.clock.now());
+        recovered.retain(|service| self.receiving_service(service).is_some());
+        recovered
+    }
+
+    /// Has the rescheduler bring retries forward for each service that recovers, as for a consumer that starts.
+    async fn report_recoveries(&self) {
+        let Ports { control, clock, .. } = &self.ports;
+        let mut unreported = BTreeSet::new();
+
+        loop {
+            tokio::time::sleep(recovery::INTERVAL).await;
+            unreported.extend(self.recovered_services());
+
+            while let Some(service) = unreported.pop_first() {
+                // A repeat does no harm, so the command needs no request id.
+                let command =
+                    Command::ExpediteRetries { service: service.clone(), retries: RetryScope::Nacked };
+                let proposal = Submitted { request: RequestId(Uuid::nil()), command };
+                if let Err(error) = control.propose(proposal, clock.instant() + REPORT_TIMEOUT).await {
+                    log_failure!(%service, %error, "a service has recovered, but its retries are not due yet");
+                    unreported.insert(service);
+                    break;
+                }
+            }
+        }
+    }
+
     fn count_attempt(&self, summary: &Summary, outcome: AttemptOutcome, now: Timestamp) {
         self.ports.metrics.count_attempt(&summary.target, outcome);
         let flow = Flow::new(&summary.sender, &summary.target, summary.extras.as_deref());
@@ -247,6 +290,9 @@ impl Consumers for ConsumerManager {
         {
             self.count_attempt(summary, AttemptOutcome::Delivered, now);
             self.ports.metrics.delivered(&summary.target, now.since(summary.created_at));
+
+            let outcome = Outcome::Ack { retry_count: summary.retry_count, created_at: summary.created_at };
+            self.recoveries.lock().record(&summary.target, outcome);
         }
         Ok(outcomes)
     }
@@ -278,6 +324,15 @@ impl Consumers for ConsumerManager {
         if let Some(attempt) = &settlement.attempt {
             self.count_attempt(summary, attempt.outcome, now);
         }
+
+        // A rejection is about the message, and says nothing about the service.
+        if settlement.outcome != SettleOutcome::Dead(DeadReason::Rejected) {
+            let is_first = summary.attempt == 1 && !sets_delay;
+            self.recoveries
+                .lock()
+                .record(target, if is_first { Outcome::FirstNack } else { Outcome::OtherNack });
+        }
+
         if let SettleOutcome::Dead(reason) = settlement.outcome {
             self.log_dead_letter(target, reason, settlement.error);
         } else if summary.has_ordering_key {
@@ -287,7 +342,8 @@ impl Consumers for ConsumerManager {
     }
 }
 
-/// Polls the store for waiting consumers and for exhausted messages, and logs the dead letters.
+/// Polls the store for waiting consumers and for exhausted messages, reports the services that recover,
+/// and logs the dead letters.
 pub struct ConsumerWorker {
     manager: Arc<ConsumerManager>,
     dead_letters: UnboundedReceiver<DeadLetterEvent>,
@@ -309,6 +365,7 @@ impl Worker for ConsumerWorker {
         tokio::join!(
             manager.waiting.poll(&*manager.ports.queue),
             end_exhausted,
+            manager.report_recoveries(),
             dead_letter_log::log(dead_letters, tokens.soft)
         );
     }

@@ -6,17 +6,24 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use hub_core::control::{RestoreHold, State};
-use hub_core::id::MessageId;
+use hub_core::id::{MessageId, NodeId};
 use hub_core::message::Status;
 use hub_core::port::{AcceptMode, BacklogLimits, Consistency, MessageStore, StoreListener};
+use hub_core::registry::HealthCheck;
 use hub_core::stats::{Query, Range, Recorder};
 use hub_storage::sqlite::Command;
 use hub_storage::suite::SequentialIds;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::control_port::LeaderView;
 use crate::worker::delivery::tests::service;
+use crate::worker::driver_harness::eventually;
 use crate::worker::embedded_store::{EmbeddedStore, Fault};
+use crate::worker::fake_control::FakeControl;
+use crate::worker::rescheduler::{self, RetryRescheduler};
 
 const LEASE: Duration = Duration::from_secs(30);
 
@@ -34,26 +41,30 @@ impl StoreListener for Listener {
 struct Harness {
     embedded: EmbeddedStore,
     registry: watch::Sender<State>,
+    control: Arc<FakeControl>,
     manager: Arc<ConsumerManager>,
+    worker: Option<ConsumerWorker>,
 }
 
 impl Harness {
     async fn new() -> Self {
         let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
         let registry = watch::Sender::new(State::default());
+        let control = FakeControl::new(NodeId(1), &embedded.clock);
         let metrics = prometheus::Registry::new();
         let ports = Ports {
             stats: Recorder::new(embedded.clock.clone()),
             queue: embedded.store.clone(),
             registry: registry.subscribe(),
+            control: control.clone(),
             max_retries: 12.into(),
             clock: embedded.clock.clone(),
             ids: Arc::new(SequentialIds::default()),
             metrics: Arc::new(Metrics::register(&metrics, 10).unwrap()),
         };
-        let (manager, _) = ports.build(&metrics).unwrap();
+        let (manager, worker) = ports.build(&metrics).unwrap();
         embedded.store.listen(Arc::new(Listener(manager.waiting())));
-        let harness = Self { embedded, registry, manager };
+        let harness = Self { embedded, registry, control, manager, worker: Some(worker) };
         harness.register(|_| {});
         harness
     }
@@ -87,6 +98,48 @@ impl Harness {
     async fn receive(&self) -> Option<(MessageId, u32)> {
         let leased = self.receive_until(Box::pin(ready(()))).await.unwrap().pop();
         leased.map(|one| (one.message.id, one.claim.attempt))
+    }
+
+    /// Sends a message and receives it.
+    async fn lease_new_message(&self) -> (MessageId, Summary) {
+        let id = self.send().await;
+        assert_eq!(self.receive().await, Some((id, 1)));
+
+        let summaries =
+            self.embedded.store.statuses(&[id], Consistency::Stale, self.embedded.deadline()).await;
+        (id, summaries.unwrap().remove(0).unwrap())
+    }
+
+    async fn ack_new_message(&self) {
+        let (id, summary) = self.lease_new_message().await;
+        let outcomes = self.manager.ack(vec![(Ack::new(id), summary)], self.embedded.deadline()).await;
+        assert_eq!(outcomes.unwrap(), [AckOutcome::Delivered]);
+    }
+
+    async fn nack_new_message(&self, delay: Option<Duration>) -> MessageId {
+        let (id, summary) = self.lease_new_message().await;
+        let lease = ConsumerLease::find(id, &summary, 1).unwrap();
+        let nack = Nack { delay, ..Nack::default() };
+        self.manager.nack(lease, &summary, nack, self.embedded.deadline()).await.unwrap().unwrap();
+        id
+    }
+
+    /// Runs the worker and the leader's rescheduler until the result is dropped.
+    fn start_workers(&mut self) -> (JoinSet<()>, watch::Sender<LeaderView>) {
+        let leader =
+            watch::Sender::new(LeaderView { leadership: self.control.leadership(), leaderless_since: None });
+        let rescheduler = RetryRescheduler::new(rescheduler::Ports {
+            state: self.control.state.subscribe(),
+            leadership: leader.subscribe(),
+            store: self.embedded.store.clone(),
+            clock: self.embedded.clock.clone(),
+        });
+
+        let tokens = ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
+        let mut running = JoinSet::new();
+        running.spawn(rescheduler.run(tokens.clone()));
+        running.spawn(self.worker.take().unwrap().run(tokens));
+        (running, leader)
     }
 }
 
@@ -273,4 +326,37 @@ async fn a_nacked_message_is_retried_before_it_expires_unless_the_consumer_names
         let Ok(Some(SettleOutcome::RetryAt { at, .. })) = outcome else { panic!("{outcome:?}") };
         assert_eq!(at < expires_at, is_in_time);
     }
+}
+
+#[tokio::test]
+async fn a_recovery_makes_nacked_messages_due_without_using_a_retry_unless_they_have_a_delay() {
+    let mut harness = Harness::new().await;
+    harness.register(|printer| (printer.retry.base_ms, printer.retry.cap_ms) = (u32::MAX, u32::MAX));
+    // A recent registration would bring the retries forward, too.
+    harness.control.register("printer", "http://127.0.0.1:1", HealthCheck::default());
+    harness.embedded.clock.advance(Duration::from_secs(3_600));
+
+    let delayed = harness.nack_new_message(Some(LEASE)).await;
+    let mut nacked = BTreeSet::new();
+    for _ in 0..3 {
+        nacked.insert(harness.nack_new_message(None).await);
+    }
+    // Ends the interval of the failures.
+    assert!(harness.manager.recovered_services().is_empty());
+
+    harness.ack_new_message().await;
+    harness.ack_new_message().await;
+    assert_eq!(harness.receive().await, None);
+
+    harness.control.fails.store(true, Ordering::SeqCst);
+    let _workers = harness.start_workers();
+
+    while !nacked.is_empty() {
+        let (id, _) = eventually(async || harness.receive().await).await;
+        assert!(nacked.remove(&id));
+        assert_eq!(harness.embedded.record(id).await.retry_count, 0);
+    }
+    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 2, "the report that failed was repeated");
+    assert_eq!(harness.receive().await, None);
+    assert_eq!(harness.embedded.record(delayed).await.retry_count, 1);
 }

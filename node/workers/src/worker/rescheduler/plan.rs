@@ -15,7 +15,8 @@ const ROUND_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::fr
 /// A service that had no round for this long starts with the initial backoff again.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(900);
 /// The round for a consumer's start is repeated after each of these delays in turn. In a rolling deploy, the
-/// broken consumer still runs at first, and takes most of the messages.
+/// broken consumer still runs at first, and takes most of the messages. A pull service that recovers counts
+/// as a start, and its consumers may not all recover at once either.
 const REPEAT_DELAYS: [Duration; 3] =
     [Duration::from_secs(10), Duration::from_secs(20), Duration::from_secs(60)];
 
