@@ -1,4 +1,7 @@
-"""Takes orders with FastAPI. The release `express` sends two new types: a saga's pivot, and an event."""
+"""Takes orders with FastAPI. They are paid at once, or at a provider, whose webhook the saga waits for.
+
+The release `express` sends two new types: a saga's pivot, and an event.
+"""
 
 import os
 
@@ -42,6 +45,12 @@ class Checkout(BaseModel):
     item: str
 
 
+class ProviderCheckout(Checkout):
+    # The same in each repeat of a request whose response was lost.
+    request_id: str
+    pay_within_seconds: int
+
+
 def steps(checkout: Checkout, metadata: dict[str, str]) -> list[SagaStepInput]:
     def message(message_type: str) -> SagaMessageInput:
         return {"message_type": message_type, "content": checkout, "metadata": metadata}
@@ -67,15 +76,64 @@ async def place(checkout: Checkout) -> None:
             outgoing(session).send("payments", "order.placed", checkout, metadata=metadata)
 
 
+def provider_steps(checkout: ProviderCheckout) -> list[SagaStepInput]:
+    def message(message_type: str) -> SagaMessageInput:
+        return {"message_type": message_type, "content": checkout}
+
+    return [
+        {
+            "name": "pay",
+            "target_service": "payments",
+            "action": message("payment.open"),
+            "compensation": message("payment.refund"),
+            "wait": {"timeout_seconds": checkout.pay_within_seconds},
+        },
+        {"name": "approve", "wait": {"timeout_seconds": 3 * 86400}},
+        {"name": "ship", "target_service": "shipping", "action": message("parcel.ship"), "pivot": True},
+        {"name": "invoice", "target_service": "payments", "action": message("invoice.issue")},
+    ]
+
+
+@app.post("/checkouts")
+async def check_out(checkout: ProviderCheckout) -> None:
+    async with sessions.begin() as session:
+        await session.merge(Order(id=checkout.id))
+        outgoing(session).start_saga(
+            provider_steps(checkout),
+            key=f"order-{checkout.id}",
+            idempotency_key=checkout.request_id,
+            on_end={"message_type": "checkout.ended", "context": checkout.id},
+        )
+
+
+@app.post("/orders/{order_id}/approve")
+async def approve(order_id: int) -> None:
+    async with sessions.begin() as session:
+        await outgoing(session).signal_saga("approve", key=f"order-{order_id}", value={"by": "manager"})
+
+
+@app.post("/orders/{order_id}/deny")
+async def deny(order_id: int) -> None:
+    async with sessions.begin() as session:
+        await outgoing(session).signal_saga("approve", key=f"order-{order_id}", reject="not approved")
+
+
+@app.post("/orders/{order_id}/cancel")
+async def cancel(order_id: int) -> None:
+    async with sessions.begin() as session:
+        outgoing(session).abort_saga(key=f"order-{order_id}")
+
+
 @receiver.on("checkout.ended")
 @database.once
 async def close(message: Message[SagaEnd], session: AsyncSession) -> None:
     end = message.content
-    order = await session.get_one(Order, end["context"])
+    order = await session.get_one(Order, end["context"], with_for_update=True)
     if end["status"] == "completed":
         order.status = "shipped"
         order.parcel = end["replies"]["ship"]["parcel"]
-    else:
+    # The end of a first checkout may arrive after that of the second.
+    elif order.status != "shipped":
         order.status = "cancelled"
         # A pushed step rejects with a JSON body, and a pulled one with the text of its nack.
         reason = end["rejection"] or end["cause"]

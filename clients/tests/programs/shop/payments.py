@@ -1,22 +1,25 @@
-"""Keeps the ledger with Django.
+"""Keeps the ledger with Django, and takes the webhooks of the payment provider.
 
 The release `express` handles a new event. The release `wrong-schema` requires a field that nobody sends.
 """
 
 import os
+import threading
 
 import django
+import httpx
 import uvicorn
 from django.conf import settings
 from django.core.asgi import get_asgi_application
 from django.core.management import call_command
 from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.http import HttpRequest, HttpResponse
 from django.urls import path
 from psycopg.conninfo import conninfo_to_dict
 from pydantic import BaseModel
 
-from message_hub import Hub, Message, Receiver, Reject
+from message_hub import Hub, Message, Receiver, Reject, SagaStepCompensated, outgoing
 from message_hub.django import DjangoDatabase, receiver_urls
 
 RELEASE = os.environ["RELEASE"]
@@ -32,13 +35,15 @@ settings.configure(
 django.setup()
 
 database = DjangoDatabase()
-receiver = Receiver(hub=Hub("payments"), secret=os.environ["SECRET"])
+receiver = Receiver(hub=Hub("payments"), secret=os.environ["SECRET"], database=database)
+provider = httpx.Client(base_url=os.environ["PROVIDER"], timeout=60)
 
 
 class Entry(models.Model):
     order_id = models.IntegerField()
     kind = models.TextField()
     amount = models.IntegerField()
+    payment = models.TextField(null=True)
 
     class Meta:
         app_label = "payments"
@@ -51,6 +56,20 @@ class Order(BaseModel):
     card: str
     if RELEASE == "wrong-schema":
         currency: str
+
+
+class ProviderOrder(Order):
+    request_id: str
+
+
+class Payment(BaseModel):
+    """As the provider shows it."""
+
+    id: str
+    saga_id: str
+    order_id: int
+    amount: int
+    status: str
 
 
 def book(kind: str, order: Order) -> None:
@@ -77,6 +96,51 @@ def invoice(message: Message[Order], connection: BaseDatabaseWrapper) -> None:
     book("invoice", message.content)
 
 
+def book_payment(kind: str, payment: Payment) -> None:
+    """Both the webhook and the compensation may book an entry, and each may be repeated."""
+    fields = {"order_id": payment.order_id, "amount": payment.amount}
+    Entry.objects.get_or_create(payment=payment.id, kind=kind, defaults=fields)
+
+
+def refund_payment(payment: Payment) -> None:
+    headers = {"Idempotency-Key": f"refund-{payment.saga_id}"}
+    provider.post("/refunds", json={"saga_id": payment.saga_id}, headers=headers).raise_for_status()
+
+    # The charge is not booked yet if its webhook was late or lost.
+    book_payment("charge", payment)
+    book_payment("refund", payment)
+
+
+@receiver.on("payment.open")
+def open_payment(message: Message[ProviderOrder]) -> None:
+    order, saga_id = message.content, message.saga.id
+    body = {"saga_id": saga_id, "order_id": order.id, "amount": order.price, "request_id": order.request_id}
+    provider.post("/payments", json=body, headers={"Idempotency-Key": f"pay-{saga_id}"}).raise_for_status()
+
+
+@receiver.on("payment.refund")
+def refund_if_paid(message: Message[ProviderOrder]) -> None:
+    """Always asks the provider, because a customer may have paid although no webhook has come."""
+    found = provider.post("/payments/search", json={"saga_id": message.saga.id}).raise_for_status()
+    for payment in map(Payment.model_validate, found.json()):
+        if payment.status == "confirmed":
+            refund_payment(payment)
+
+
+def webhook(request: HttpRequest) -> HttpResponse:
+    payment = Payment.model_validate_json(request.body)
+    try:
+        with database.transaction() as db:
+            if payment.status == "confirmed":
+                outgoing(db).signal_saga("pay", id=payment.saga_id, value={"payment": payment.id})
+                book_payment("charge", payment)
+            else:
+                outgoing(db).signal_saga("pay", id=payment.saga_id, reject="card declined")
+    except SagaStepCompensated:
+        refund_payment(payment)
+    return HttpResponse()
+
+
 if RELEASE == "express":
 
     @receiver.on("order.placed")
@@ -85,9 +149,14 @@ if RELEASE == "express":
         book("forecast", message.content)
 
 
+def serve() -> None:
+    uvicorn.run(get_asgi_application(), port=0, access_log=False, lifespan="off")
+
+
+urlpatterns = [path("webhook", webhook)]
 if os.environ["MODE"] == "pull":
-    print("consuming", flush=True)
+    threading.Thread(target=serve, daemon=True).start()
     call_command("consume", f"{__name__}.receiver", lease_seconds=3)
 else:
-    urlpatterns = [path("hub/", receiver_urls(receiver))]
-    uvicorn.run(get_asgi_application(), port=0, access_log=False, lifespan="off")
+    urlpatterns.append(path("hub/", receiver_urls(receiver)))
+    serve()

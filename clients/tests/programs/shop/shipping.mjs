@@ -23,20 +23,21 @@ const pool = new pg.Pool({ connectionString: POSTGRES, max: 4, allowExitOnIdle: 
 const database = await PostgresDatabase.open(pool);
 const receiver = new Receiver({ secret: SECRET, database });
 
-const ship = database.once(async ({ content }, db) => {
+const ship = database.once(async ({ content, saga }, db) => {
   if (content.item === "anvil") throw new Reject("out of stock");
-  const { rows } = await db.query("INSERT INTO parcels (order_id) VALUES ($1) RETURNING id", [content.id]);
+  const { rows } = await db.query("INSERT INTO parcels (order_id, payment) VALUES ($1, $2) RETURNING id", [
+    content.id,
+    saga.signals.pay?.payment,
+  ]);
   return { parcel: rows[0].id };
 });
 
-receiver.on("parcel.ship", Order, ship);
-
-if (RELEASE === "express") {
-  receiver.on("parcel.express", Order, async (message) => {
+for (const type of RELEASE === "express" ? ["parcel.ship", "parcel.express"] : ["parcel.ship"]) {
+  receiver.on(type, Order, async (message) => {
     const reply = await ship(message);
 
     // With this file, the test can kill the process between its commit and its ack.
-    if (existsSync(`hang-${process.pid}`)) await new Promise(() => {});
+    if (existsSync(`hang-${process.pid}-${message.content.id}`)) await new Promise(() => {});
     return reply;
   });
 }
