@@ -98,6 +98,7 @@ commands! {
     sagas_get(id) = "sagas get {}";
     sagas_retry(id) = "sagas retry {}";
     sagas_signal(id, step) = "sagas signal {} --step={}";
+    sagas_signal_value(id, step, value) = "sagas signal {} --step={} --value={}";
     sagas_reject(id, step, reason) = "sagas signal {} --step={} --reject={}";
     sagas_retry_waiting() = "sagas retry --waiting";
     sagas_abort(id) = "sagas abort {}";

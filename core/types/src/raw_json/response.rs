@@ -24,7 +24,11 @@ pub fn parse_response(body: &[u8]) -> Result<Value, serde_json::Error> {
 fn is_users_json(parent: &str, name: &str) -> bool {
     matches!(
         (parent, name),
-        (_, "content" | "metadata") | ("reply", "body") | ("messages", "reply") | ("saga", "replies")
+        (_, "content" | "metadata")
+            | ("reply", "body")
+            | ("messages", "reply")
+            | ("saga", "replies" | "signals")
+            | ("signal", "value")
     )
 }
 
@@ -104,7 +108,11 @@ mod tests {
         let deep = format!("{}{}", "[".repeat(128), "]".repeat(128));
         for text in [r#""Thanks \ud83d""#, "1e400", r#"{"z":1.10,"a":12345678901234567890123,"a":2}"#, &deep]
         {
-            let shape = json!({"items": [{"content": "X", "metadata": "X", "reply": {"body": "X"}}], "messages": [{"reply": "X"}]}).to_string();
+            let shape = json!({
+                "items": [{"content": "X", "metadata": "X", "reply": {"body": "X"}, "saga": {"signals": "X"}}],
+                "messages": [{"reply": "X"}], "steps": [{"signal": {"value": "X"}}],
+            })
+            .to_string();
             let parsed = parse_response(shape.replace(r#""X""#, text).as_bytes()).unwrap();
             assert_eq!(parsed.to_string(), shape.replace(r#""X""#, &json!(text).to_string()));
         }
