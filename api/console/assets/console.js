@@ -193,20 +193,21 @@ addEventListener("pageshow", () => sent.clear());
 
 /**
  * Puts what stands in the fields of a sheet into its commands. They have ‹name› in single quotes, and some in JSON, too. A
- * command with an empty field cannot be copied.
+ * command with an empty field cannot be copied, unless the field has a default.
  * @param {Element} sheet
  */
 function fill(sheet) {
   const field = sheet.querySelector("[data-fill]");
   if (!(field instanceof HTMLInputElement || field instanceof HTMLTextAreaElement)) return;
   const mark = `‹${field.dataset.fill}›`;
+  const typed = field.value.trim() ? field.value : (field.dataset.default ?? field.value);
   for (const button of sheet.querySelectorAll("[data-copy]")) {
     const form = button.getAttribute("data-form") ?? button.getAttribute("data-copy") ?? "";
     // The mark comes last: a sender's text before it may look the same.
     const start = form.lastIndexOf(mark);
-    const value = form[start - 1] === '"' ? JSON.stringify(field.value).slice(1, -1) : field.value;
+    const value = form[start - 1] === '"' ? JSON.stringify(typed).slice(1, -1) : typed;
     const text = form.slice(0, start) + (value.replaceAll("'", "'\\''") || mark) + form.slice(start + mark.length);
-    button.toggleAttribute("disabled", !field.value.trim());
+    button.toggleAttribute("disabled", !typed.trim());
     button.setAttribute("data-form", form);
     button.setAttribute("data-copy", text);
     if (button.previousElementSibling) button.previousElementSibling.textContent = text;

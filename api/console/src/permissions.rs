@@ -25,8 +25,8 @@ const PAGES: [(&str, &str, &str); 12] = [
 ];
 
 /// The pages that show a manager its own services and topics.
-const MANAGER_PAGES: [&str; 7] =
-    ["", "/messages", "/dead-letters", "/services", "/topics", "/breakers", "/access"];
+const MANAGER_PAGES: [&str; 8] =
+    ["", "/messages", "/dead-letters", "/services", "/topics", "/breakers", "/sagas", "/access"];
 
 /// Whether the person manages this service or topic.
 pub(crate) fn manages(me: &Value, name: &str) -> bool {
@@ -58,6 +58,7 @@ pub(crate) fn menu(me: &Value) -> Vec<(&'static str, &'static str)> {
 /// Whether the person may open the page at this path, which may have a query.
 pub(crate) fn can_open(me: &Value, path: &str) -> bool {
     let page = path.split('?').next().unwrap_or_default();
+    let page = if page.starts_with("/sagas/") { "/sagas" } else { page };
     // The page of a service opens for everybody, and shows what the token may see.
     page.starts_with("/services/") || menu(me).iter().any(|(open, _)| *open == page)
 }

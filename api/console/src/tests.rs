@@ -1,5 +1,7 @@
 //! Pages over a small API of their own, without a node.
 
+mod sagas;
+
 use std::collections::BTreeSet;
 
 use axum::body::Body;

@@ -189,6 +189,45 @@ def test_a_stuck_saga_is_found_from_the_overview_and_resolved(browser: Browser, 
     assert visitor.clicks <= 4
 
 
+def waiting_saga(node: Node, key: str) -> str:
+    """Starts a saga that waits for two signals, and sends no message. Returns its id."""
+    steps = [{"name": name, "wait": {"timeout_seconds": 3600}} for name in ("approve", "pack")]
+    return str(post(node, "/sagas", {"sender_service": "shop", "key": key, "steps": steps})["id"])
+
+
+def test_a_waiting_saga_is_found_by_its_key_and_signalled(browser: Browser, nodes: list[Node]) -> None:
+    waiting_saga(nodes[0], "order-7")
+    visitor = Visitor(opened(browser, nodes[0].rest, "/find?q=order-7"))
+    page = visitor.page
+    expect(page.locator("h1")).to_have_text("Waiting at the step approve")
+
+    value = '{"price":1.10,"weight":1e400}'
+    visitor.button("Go on")
+    page.fill(":popover-open textarea", value)
+    expect(page.locator(":popover-open .hand")).to_contain_text(f"--value='{value}'")
+    visitor.confirm()
+    expect(page.get_by_label("Value", exact=True)).to_have_text(value)
+
+    visitor.button("Reject")
+    page.get_by_label("Why you reject it").fill(NASTY)
+    visitor.confirm()
+    expect(page.locator("h1")).to_have_text("Compensated")
+    expect(page.locator(".timeline q")).to_have_text(NASTY)
+
+
+def test_the_commands_of_a_signal_work_without_a_value(browser: Browser, nodes: list[Node]) -> None:
+    page = opened(browser, nodes[0].rest, f"/sagas/{waiting_saga(nodes[0], 'order-8')}")
+    environment = {"PATH": f"{Path(PROGRAM).parent}:{os.environ['PATH']}"}
+
+    for button in ("#signal-pack [data-copy^=curl]", "#signal-approve [data-copy^=message-hub]"):
+        expect(page.locator(button)).to_be_enabled()
+        text = page.locator(button).get_attribute("data-copy")
+        assert text is not None
+        subprocess.run(["bash", "-c", text], env=environment, check=True, capture_output=True)
+
+    expect(page.locator("h1")).to_have_text("Completed")
+
+
 def test_a_message_is_found_by_its_correlation_id(browser: Browser, nodes: list[Node]) -> None:
     register(nodes[0], {"billing": Service()})
     message = send(nodes[1], "billing", number="B-77")
@@ -245,7 +284,8 @@ def everything(nodes: list[Node], publication: str) -> tuple[str, ...]:
     command(nodes[0], "schedules", "run", "report")
     others = (f"/transactions/{begun['id']}", f"/sagas/{stuck_saga(nodes[0], NASTY)}", "/schedules/report")
     searches = (f"/timeline?correlation_id={urllib.parse.quote(NASTY)}", "/sagas?status=ended")
-    return (*PAGES, f"/messages/{message}", "/services/archive", *others, *of_topic, *searches)
+    waiting = f"/sagas/{waiting_saga(nodes[0], NASTY)}"
+    return (*PAGES, f"/messages/{message}", "/services/archive", *others, *of_topic, *searches, waiting)
 
 
 @pytest.mark.parametrize(("width", "scheme"), [(1280, "light"), (360, "dark")])

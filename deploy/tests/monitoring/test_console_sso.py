@@ -57,6 +57,14 @@ class Site:
     def wait_for(self, status: str, messages: list[str]) -> None:
         until(f"{messages} are {status}", lambda: all(self.status(one) == status for one in messages))
 
+    def start_saga(self, participant: str) -> str:
+        """Starts a saga of `ops`, whose only step is for this service, and waits. Returns its id."""
+        action = {"message_type": f"{participant}.asked", "content": 1}
+        step = {"name": "ask", "target_service": participant, "action": action}
+        file = self.nodes[0].data.parent / "saga.json"
+        file.write_text(json.dumps({"steps": [{**step, "wait": {"timeout_seconds": 3600}}]}))
+        return str(json.loads(self.operate("sagas", "start", "-f", str(file), "--output", "json"))["id"])
+
     def dead_letters(self, target: str, count: int) -> list[str]:
         """Registers a service that rejects this many messages, and accepts later ones. Returns the ids."""
         statuses = iter([422] * count)
@@ -300,6 +308,18 @@ def test_the_map_of_a_manager_has_a_box_for_a_sender_of_another_team(browser: Br
         expect(page.locator("svg text").filter(has_text=re.compile("^ops$")), person).to_be_visible()
 
 
+def test_the_manager_of_a_participant_signals_its_step_but_cannot_abort(browser: Browser, site: Site) -> None:
+    site.operate("services", "register", "shop-payments", Service().url)
+    visitor = Visitor(signed_in(browser, site, "ada", f"/sagas/{site.start_saga('shop-payments')}"))
+    expect(visitor.page.locator("h1")).to_have_text("Waiting at the step ask")
+    assert visitor.page.get_by_role("button", name="Abort").count() == 0
+
+    visitor.button("Go on")
+    visitor.confirm()
+
+    expect(visitor.page.locator("h1")).to_have_text("Completed")
+
+
 def fill_pages(site: Site, service: str) -> str:
     """Gives a service something to show on each page. Returns the id of its dead letter."""
     (message,) = site.dead_letters(service, 1)
@@ -307,6 +327,7 @@ def fill_pages(site: Site, service: str) -> str:
     site.operate("topics", "subscribe", f"{service}-events", service)
     site.operate("access", "set", service, "--sender", "ops")
     site.operate("services", "pause", service)
+    site.start_saga(service)
     return message
 
 
@@ -323,7 +344,16 @@ def test_every_page_shows_a_manager_only_its_own_team(browser: Browser, site: Si
     )
     assert menu == [
         f"/ui{path}"
-        for path in ("", "/messages", "/dead-letters", "/services", "/topics", "/breakers", "/access")
+        for path in (
+            "",
+            "/messages",
+            "/dead-letters",
+            "/services",
+            "/topics",
+            "/breakers",
+            "/sagas",
+            "/access",
+        )
     ]
 
     lists = [*menu, "/ui/timeline?correlation_id=A-1000"]

@@ -1,4 +1,4 @@
-//! The search field at the top: an id, a correlation id, a service, or a schedule.
+//! The search field at the top: an id, a correlation id, the key of a saga, a service, or a schedule.
 
 use std::sync::Arc;
 
@@ -7,6 +7,8 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Redirect, Response};
 
 use super::messages::path_segment;
+use super::sagas;
+use crate::api::Problem;
 use crate::page::problem_page;
 use crate::request::PageRequest;
 use crate::state::{Console, HOME};
@@ -35,5 +37,24 @@ pub(crate) async fn search(State(console): State<Arc<Console>>, parts: Parts) ->
             Err(problem) => return problem_page(&request, &problem).await,
         }
     }
-    Redirect::to(&format!("{HOME}/timeline?correlation_id={part}")).into_response()
+    match page_of_key(&request, text).await {
+        Ok(path) => Redirect::to(&format!("{HOME}{path}")).into_response(),
+        Err(problem) => problem_page(&request, &problem).await,
+    }
+}
+
+/// The page for a saga's key or a correlation id. An order number is often both, and the timeline shows both.
+async fn page_of_key(request: &PageRequest, text: &str) -> Result<String, Problem> {
+    let part = path_segment(text);
+    let timeline = format!("/timeline?correlation_id={part}");
+
+    let sagas = sagas::with_key(request, text).await?;
+    if sagas.is_empty() || !request.get_optional(&format!("/api/v1{timeline}")).await?["items"][0].is_null() {
+        return Ok(timeline);
+    }
+
+    Ok(match &sagas[..] {
+        [saga] => format!("/sagas/{}", path_segment(saga["id"].as_str().unwrap_or_default())),
+        _ => format!("/sagas?key={part}"),
+    })
 }

@@ -1,10 +1,11 @@
-//! Everything with one correlation id, in the order in which it happened.
+//! Everything with one correlation id, in the order in which it happened, and the sagas that have it as
+//! their key.
 
 use hub_types::command;
 use jiff::Timestamp;
 use minijinja::{Value, context};
 
-use super::is_live;
+use super::{is_live, sagas};
 use crate::api::Problem;
 use crate::page::Page;
 use crate::request::PageRequest;
@@ -19,10 +20,19 @@ pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
     let began = Timestamp::now();
     let timeline = request.get(&api_path).await?;
 
+    let entries = timeline["items"].as_array().map_or(&[][..], Vec::as_slice);
+    let mut keyed_sagas = sagas::with_key(&request, correlation_id).await?;
+    keyed_sagas.retain(|saga| entries.iter().all(|entry| entry["saga"]["id"] != saga["id"]));
+
     Ok(Page {
         template: "timeline.html",
         title: format!("Timeline of {correlation_id}"),
-        data: context! { correlation_id, timeline => Value::from_serialize(timeline), live => is_live(began) },
+        data: context! {
+            correlation_id,
+            timeline => Value::from_serialize(timeline),
+            keyed_sagas => Value::from_serialize(keyed_sagas),
+            live => is_live(began),
+        },
         command: command::render("timeline {}", &[correlation_id.to_owned()]),
         api_path,
     })
