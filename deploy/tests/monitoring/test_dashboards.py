@@ -29,6 +29,7 @@ OF_THE_CLUSTER = (
     "hub_rabbitmq_queue_",
     "hub_topic_",
     "hub_sagas_open",
+    "hub_sagas_waiting",
     "ALERTS",
 )
 
