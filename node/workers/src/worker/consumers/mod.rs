@@ -209,7 +209,7 @@ impl ConsumerManager {
         recovered
     }
 
-    /// Has the rescheduler bring retries forward for each service that recovers, as for a consumer that starts.
+    /// Has the rescheduler bring retries forward for each service that recovers, as for a new consumer.
     async fn report_recoveries(&self) {
         let Ports { control, clock, .. } = &self.ports;
         let mut unreported = BTreeSet::new();
@@ -224,7 +224,7 @@ impl ConsumerManager {
                     Command::ExpediteRetries { service: service.clone(), retries: RetryScope::Nacked };
                 let proposal = Submitted { request: RequestId(Uuid::nil()), command };
                 if let Err(error) = control.propose(proposal, clock.instant() + REPORT_TIMEOUT).await {
-                    log_failure!(%service, %error, "a service has recovered, but its retries are not due yet");
+                    log_failure!(%service, %error, "a service is back, but its retries are not due yet");
                     unreported.insert(service);
                     break;
                 }
