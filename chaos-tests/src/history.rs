@@ -4,6 +4,7 @@
 //! An intent is recorded before its request, and a result after its response. So if a result precedes an
 //! intent here, it did so in the hub, too.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
@@ -69,6 +70,21 @@ pub enum Event {
     Scheduled { first: i64, last: i64 },
     /// The run that was due in this `second` has arrived, so many seconds `late`.
     Ran { second: i64, id: String, late: i64 },
+
+    /// A client is about to start a saga that waits.
+    SagaSent(WaitingSaga),
+    /// The hub has refused to start this saga, because another one holds its saga key.
+    KeyHeld { saga: String },
+    /// A client is about to send a signal.
+    SignalSent(Signal),
+    /// The hub has answered a signal. Without this event, its outcome is unknown.
+    SignalAnswered { signal: Signal, outcome: SignalOutcome },
+    /// The hub has answered an abort.
+    AbortAnswered { saga: String, outcome: AbortOutcome },
+    /// A message has brought the values of these signals, by step. An end message has the key of its saga.
+    Carried { key: String, signals: BTreeMap<String, String> },
+    /// What a saga shows of its waits, after its end and after the last response to a signal for it.
+    WaitsShown { saga: String, waits: Vec<WaitState> },
 
     /// An operator, or the hub itself, has done this.
     Did(MaintenanceTask),
@@ -147,6 +163,8 @@ pub enum Work {
     Transaction,
     /// A saga's actions and compensations.
     Saga,
+    /// The same for a saga that has a key, and waits for signals.
+    Checkout,
     /// A message to a service with few workers and a slow handler.
     Slow,
     /// What fills the store before the first fault, and is consumed after the last.
@@ -155,7 +173,7 @@ pub enum Work {
 
 impl Work {
     /// All that go on during the faults.
-    pub const ONGOING: [Self; 14] = [
+    pub const ONGOING: [Self; 15] = [
         Self::Plain,
         Self::Impatient,
         Self::Batch,
@@ -169,6 +187,7 @@ impl Work {
         Self::Cancelled,
         Self::Transaction,
         Self::Saga,
+        Self::Checkout,
         Self::Slow,
     ];
 }
@@ -216,6 +235,95 @@ pub struct Step {
     pub action: String,
     /// Its compensation. The pivot has none.
     pub compensation: Option<String>,
+}
+
+/// A saga that waits, as its sender means it.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct WaitingSaga {
+    /// Its key in the history, which no other saga has.
+    pub key: String,
+    /// Its `key` in the API, which it may share with others.
+    pub saga_key: String,
+    /// Its steps. The last one is the pivot.
+    pub steps: Vec<WaitingStep>,
+}
+
+/// A step of such a saga.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct WaitingStep {
+    /// The name by which signals address it.
+    pub name: String,
+    /// The key of its action, if it has one.
+    pub action: Option<String>,
+    /// That of its compensation.
+    pub compensation: Option<String>,
+    /// Whether it needs a signal.
+    pub waits: bool,
+}
+
+/// A signal. Equal ones are repeats.
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+pub struct Signal {
+    /// The saga that it is meant for.
+    pub saga: String,
+    /// The name of the step.
+    pub step: String,
+    /// What it says.
+    pub content: SignalContent,
+}
+
+/// What a signal says.
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub enum SignalContent {
+    /// The saga may go on, with this value.
+    Value(String),
+    /// The saga must compensate, for this reason.
+    Reject(String),
+}
+
+impl SignalContent {
+    /// `None` if it rejects the step.
+    pub fn value(&self) -> Option<&str> {
+        if let Self::Value(value) = self { Some(value) } else { None }
+    }
+}
+
+/// What the hub has said to a signal.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub enum SignalOutcome {
+    /// 200: the saga has it.
+    Taken,
+    /// 409: the saga had begun to compensate.
+    Late,
+    /// 409: the step has another signal.
+    Second,
+}
+
+/// What the hub has said to an abort.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub enum AbortOutcome {
+    /// 200: the saga compensates.
+    Aborted,
+    /// 202: it does unless its pivot has had an attempt.
+    Undecided,
+    /// 409: its pivot may have been tried.
+    TooLate,
+}
+
+/// The wait of a step, as its saga shows it.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct WaitState {
+    /// The name of the step.
+    pub step: String,
+    /// The signal that the step has.
+    pub signal: Option<SignalContent>,
+    /// Whether the wait has begun. It does not if its signal comes early.
+    pub began: bool,
+    /// Whether its timeout has ended it.
+    pub timed_out: bool,
 }
 
 /// What goes on beside the work.

@@ -1,12 +1,16 @@
 //! A run proves nothing about what did not happen in it. So every kind of work, outcome, operation and fault
 //! must have taken place.
 
+use std::collections::BTreeSet;
+
 use super::index::Index;
-use crate::history::{Event, MaintenanceTask, Withdrawal, Work};
+use crate::history::{
+    AbortOutcome, Event, MaintenanceTask, SignalContent, SignalOutcome, WaitState, Withdrawal, Work,
+};
 
 type Sign = fn(&Event) -> bool;
 
-const OUTCOMES: [(&str, Sign); 16] = [
+const OUTCOMES: [(&str, Sign); 24] = [
     ("a withdrawal", |event| matches!(event, Event::Withdrawn { outcome: Withdrawal::Certain, .. })),
     ("a retry", |event| matches!(event, Event::Arrived { attempt, .. } if attempt.number > 1)),
     ("a second lease", |event| matches!(event, Event::Leased { attempt, .. } if attempt.number > 1)),
@@ -16,6 +20,18 @@ const OUTCOMES: [(&str, Sign); 16] = [
     ("a rollback", |event| matches!(event, Event::Decided { committed: false, .. })),
     ("a completed saga", |event| matches!(event, Event::SagaEnded { completed: true, .. })),
     ("a compensated saga", |event| matches!(event, Event::SagaEnded { completed: false, .. })),
+    ("an early signal", |event| shows(event, |wait| has_value(wait) && !wait.began)),
+    ("a signal during its wait", |event| shows(event, |wait| has_value(wait) && wait.began)),
+    ("a rejection by a signal", |event| {
+        shows(event, |wait| matches!(wait.signal, Some(SignalContent::Reject(_))))
+    }),
+    ("the timeout of a wait", |event| shows(event, |wait| wait.timed_out)),
+    ("a late signal", |event| matches!(event, Event::SignalAnswered { outcome: SignalOutcome::Late, .. })),
+    ("a second signal", |event| {
+        matches!(event, Event::SignalAnswered { outcome: SignalOutcome::Second, .. })
+    }),
+    ("an abort", |event| matches!(event, Event::AbortAnswered { outcome: AbortOutcome::Aborted, .. })),
+    ("a start with a held key", |event| matches!(event, Event::KeyHeld { .. })),
     ("a schedule", |event| matches!(event, Event::Scheduled { first, last } if first < last)),
     ("a pause", |event| matches!(event, Event::Did(MaintenanceTask::Pause))),
     ("a replay", |event| matches!(event, Event::Did(MaintenanceTask::Replay))),
@@ -37,6 +53,13 @@ pub(super) fn check(index: &Index<'_>) -> Vec<String> {
     let unseen = OUTCOMES.iter().filter(|(_, sign)| !index.events().any(|(_, event)| sign(event)));
     missing.extend(unseen.map(|(outcome, _)| (*outcome).to_owned()));
 
+    if !has_repeated_signal(index) {
+        missing.push("a repeated signal".to_owned());
+    }
+    if !has_reused_key(index) {
+        missing.push("a second saga of a key".to_owned());
+    }
+
     let mut planned = Vec::new();
     for (_, event) in index.events() {
         match event {
@@ -50,6 +73,28 @@ pub(super) fn check(index: &Index<'_>) -> Vec<String> {
     missing.iter().map(|what| format!("{what} did not take place")).collect()
 }
 
+fn shows(event: &Event, sign: fn(&WaitState) -> bool) -> bool {
+    matches!(event, Event::WaitsShown { waits, .. } if waits.iter().any(sign))
+}
+
+fn has_value(wait: &WaitState) -> bool {
+    matches!(wait.signal, Some(SignalContent::Value(_)))
+}
+
+/// Whether a step has answered two signals with 200.
+fn has_repeated_signal(index: &Index<'_>) -> bool {
+    let mut steps = BTreeSet::new();
+    let answers = index.waiting_sagas().flat_map(|(_, trace)| &trace.answers);
+    let mut taken = answers.filter(|(_, outcome)| *outcome == SignalOutcome::Taken);
+    taken.any(|(signal, _)| !steps.insert((&signal.saga, &signal.step)))
+}
+
+fn has_reused_key(index: &Index<'_>) -> bool {
+    let mut keys = BTreeSet::new();
+    let mut ended = index.waiting_sagas().filter(|(_, trace)| trace.ended.is_some());
+    ended.any(|(saga, _)| !keys.insert(&saga.saga_key))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -60,6 +105,25 @@ mod tests {
     fn an_empty_run_does_not_pass() {
         for what in ["Plain work", "a commit", "a backup", "a fault"] {
             Script::default().fails(check, what);
+        }
+    }
+
+    #[test]
+    fn a_waiting_saga_that_gets_no_signal_shows_none_of_the_cases() {
+        let script = Script::default().start_checkout("a", "order").end_saga("a", false);
+        for what in [
+            "an early signal",
+            "a signal during its wait",
+            "a rejection by a signal",
+            "the timeout of a wait",
+            "a late signal",
+            "a second signal",
+            "a repeated signal",
+            "an abort",
+            "a start with a held key",
+            "a second saga of a key",
+        ] {
+            script.fails(check, what);
         }
     }
 

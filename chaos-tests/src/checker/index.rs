@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Answer, Attempt, Event, Message, Record, Time, Withdrawal};
+use crate::history::{
+    AbortOutcome, Answer, Attempt, Event, Message, Record, Signal, SignalOutcome, Time, WaitState,
+    WaitingSaga, Withdrawal,
+};
 
 pub(super) struct Index<'a> {
     records: &'a [Record],
     pub(super) keys: BTreeMap<&'a str, Trace<'a>>,
+    sagas: BTreeMap<&'a str, SagaTrace<'a>>,
 }
 
 /// What has happened under one key. Each list is in the order of the history.
@@ -19,6 +23,20 @@ pub(super) struct Trace<'a> {
     pub(super) withdrawn: Option<Withdrawal>,
     pub(super) arrivals: Vec<Arrival<'a>>,
     pub(super) answers: Vec<(Time, &'a Attempt, Answer)>,
+    /// The values of signals that each arrival has brought.
+    pub(super) carried: Vec<&'a BTreeMap<String, String>>,
+}
+
+/// What has happened to one saga.
+#[derive(Default)]
+pub(super) struct SagaTrace<'a> {
+    sent: Option<&'a WaitingSaga>,
+    pub(super) signals: Vec<(Time, &'a Signal)>,
+    pub(super) answers: Vec<(&'a Signal, SignalOutcome)>,
+    pub(super) aborts: Vec<AbortOutcome>,
+    pub(super) shown: &'a [WaitState],
+    /// When its client learned of its end, and whether it has completed.
+    pub(super) ended: Option<(Time, bool)>,
 }
 
 pub(super) struct Arrival<'a> {
@@ -30,7 +48,7 @@ pub(super) struct Arrival<'a> {
 
 impl<'a> Index<'a> {
     pub(super) fn new(records: &'a [Record]) -> Self {
-        let mut index = Self { records, keys: BTreeMap::new() };
+        let mut index = Self { records, keys: BTreeMap::new(), sagas: BTreeMap::new() };
         for &Record { at, ref event } in records {
             match event {
                 Event::Sent(message) => index.entry(&message.key).sent = Some((at, message)),
@@ -44,6 +62,15 @@ impl<'a> Index<'a> {
                 Event::Answered { attempt, answer } => {
                     index.entry(&attempt.key).answers.push((at, attempt, *answer));
                 }
+                Event::Carried { key, signals } => index.entry(key).carried.push(signals),
+                Event::SagaSent(saga) => index.saga(&saga.key).sent = Some(saga),
+                Event::SignalSent(signal) => index.saga(&signal.saga).signals.push((at, signal)),
+                Event::SignalAnswered { signal, outcome } => {
+                    index.saga(&signal.saga).answers.push((signal, *outcome));
+                }
+                Event::AbortAnswered { saga, outcome } => index.saga(saga).aborts.push(*outcome),
+                Event::WaitsShown { saga, waits } => index.saga(saga).shown = waits,
+                Event::SagaEnded { key, completed, .. } => index.saga(key).ended = Some((at, *completed)),
                 _ => {}
             }
         }
@@ -54,6 +81,10 @@ impl<'a> Index<'a> {
         self.keys.entry(key).or_default()
     }
 
+    fn saga(&mut self, key: &'a str) -> &mut SagaTrace<'a> {
+        self.sagas.entry(key).or_default()
+    }
+
     pub(super) fn events(&self) -> impl Iterator<Item = (Time, &'a Event)> {
         self.records.iter().map(|record| (record.at, &record.event))
     }
@@ -61,6 +92,11 @@ impl<'a> Index<'a> {
     /// Every message that was sent, with the time of that.
     pub(super) fn messages(&self) -> impl Iterator<Item = (Time, &'a Message, &Trace<'a>)> {
         self.keys.values().filter_map(|trace| trace.sent.map(|(at, message)| (at, message, trace)))
+    }
+
+    /// Every saga with waits that a client has tried to start.
+    pub(super) fn waiting_sagas(&self) -> impl Iterator<Item = (&'a WaitingSaga, &SagaTrace<'a>)> {
+        self.sagas.values().filter_map(|trace| Some((trace.sent?, trace)))
     }
 
     /// When the last fault ended.

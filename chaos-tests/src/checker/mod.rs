@@ -3,6 +3,7 @@
 //! It is a pure function of the history, and shares no code with the hub. Each file checks one kind of
 //! promise, and returns a sentence for each violation.
 
+mod aborts;
 mod availability;
 mod coverage;
 mod delivery;
@@ -15,11 +16,13 @@ mod replicas;
 mod replies;
 mod resources;
 mod saga_ends;
+mod saga_keys;
 mod sagas;
 mod schedules;
 #[cfg(test)]
 mod script;
 mod transactions;
+mod waits;
 mod withdrawal;
 
 use std::fmt;
@@ -36,7 +39,7 @@ const CLOCK_TOLERANCE: Time = SECOND / 4;
 
 type Check = fn(&Index<'_>) -> Vec<String>;
 
-const CHECKS: [(&str, Check); 15] = [
+const CHECKS: [(&str, Check); 18] = [
     ("nothing acknowledged is lost", delivery::check),
     ("each key has one id", identity::check),
     ("nothing withdrawn or held back arrives", withdrawal::check),
@@ -46,6 +49,9 @@ const CHECKS: [(&str, Check); 15] = [
     ("transactions are atomic", transactions::check),
     ("sagas complete or compensate", sagas::check),
     ("each saga has one end message, with its outcome", saga_ends::check),
+    ("a wait ends only by its signal, which is kept and handed on", waits::check),
+    ("an aborted or compensated saga never sends its pivot", aborts::check),
+    ("a key has one saga that is not compensated", saga_keys::check),
     ("each run of a schedule has one id", schedules::check),
     ("work goes on after the faults", progress::check),
     ("work goes on during a fault that spares a majority", availability::check),

@@ -2,7 +2,9 @@
 
 use super::Check;
 use super::index::Index;
-use crate::history::{Answer, Attempt, Event, Message, Record, SECOND, Time, Withdrawal, Work};
+use crate::history::{
+    Answer, Attempt, Event, Message, Record, SECOND, Time, WaitingSaga, WaitingStep, Withdrawal, Work,
+};
 
 /// The target of a message, unless a test names others.
 pub(super) const TARGET: &str = "target";
@@ -19,6 +21,21 @@ pub(super) fn message(key: &str, work: Work) -> Message {
 
 pub(super) fn attempt(key: &str, number: u32) -> Attempt {
     Attempt { key: key.into(), target: TARGET.into(), number }
+}
+
+/// A saga that sends `KEY.pay`, waits, and sends its pivot `KEY.ship`. It compensates with `KEY.refund`.
+pub(super) fn checkout(key: &str, saga_key: &str) -> WaitingSaga {
+    let message = |name: &str| Some(format!("{key}.{name}"));
+    let steps = vec![
+        WaitingStep {
+            name: "pay".into(),
+            action: message("pay"),
+            compensation: message("refund"),
+            waits: true,
+        },
+        WaitingStep { name: "ship".into(), action: message("ship"), compensation: None, waits: false },
+    ];
+    WaitingSaga { key: key.into(), saga_key: saga_key.into(), steps }
 }
 
 impl Script {
@@ -49,6 +66,16 @@ impl Script {
     /// A message arrives, and gets this answer.
     pub(super) fn deliver(self, key: &str, answer: Answer) -> Self {
         self.arrive(key).then(Event::Answered { attempt: attempt(key, 1), answer })
+    }
+
+    /// The hub accepts a [`checkout`]. Its id is its key.
+    pub(super) fn start_checkout(self, key: &str, saga_key: &str) -> Self {
+        let accepted = Event::Accepted { key: key.into(), id: key.into() };
+        self.then(Event::SagaSent(checkout(key, saga_key))).then(accepted)
+    }
+
+    pub(super) fn end_saga(self, key: &str, completed: bool) -> Self {
+        self.then(Event::SagaEnded { key: key.into(), steps: Vec::new(), completed })
     }
 
     #[track_caller]

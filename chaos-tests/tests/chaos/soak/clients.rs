@@ -15,6 +15,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::checkouts;
 use super::content::{Content, Trouble};
 use super::services::{CHECK_BACK_PATH, SAGA_END_TYPE, decision};
 use super::world::{
@@ -48,11 +49,11 @@ pub(super) async fn fill_store(world: &World) -> anyhow::Result<String> {
 }
 
 /// One piece of work. Its number decides how it goes.
-struct Job<'a> {
-    world: &'a World,
+pub(super) struct Job<'a> {
+    pub(super) world: &'a World,
     work: Work,
-    number: usize,
-    key: String,
+    pub(super) number: usize,
+    pub(super) key: String,
 }
 
 impl<'a> Job<'a> {
@@ -72,11 +73,12 @@ impl<'a> Job<'a> {
             Work::Cancelled => self.cancel().await,
             Work::Transaction => self.transfer().await,
             Work::Saga => self.saga().await,
+            Work::Checkout => Box::pin(checkouts::run(&self)).await,
         }
     }
 
     /// Records that a message is about to be sent, and returns it as JSON.
-    fn announce(&self, key: &str, trouble: Option<Trouble>) -> Value {
+    pub(super) fn announce(&self, key: &str, trouble: Option<Trouble>) -> Value {
         let target = match self.work {
             Work::Strict => STRICT,
             Work::Publication => TOPIC,
@@ -115,7 +117,7 @@ impl<'a> Job<'a> {
 
     /// One tenant has most of the work, so the others go ahead of it. The messages of an ordering key have
     /// different ones.
-    fn tenant(&self) -> Option<String> {
+    pub(super) fn tenant(&self) -> Option<String> {
         match self.number % 5 {
             0 => None,
             1 => Some(format!("small-{}", self.number)),
@@ -134,7 +136,7 @@ impl<'a> Job<'a> {
     }
 
     /// Records an acknowledgement, and returns its id.
-    fn accepted(&self, key: &str, id: &Value) -> anyhow::Result<String> {
+    pub(super) fn accepted(&self, key: &str, id: &Value) -> anyhow::Result<String> {
         let id = id.as_str().with_context(|| format!("{key} got no id"))?.to_owned();
         self.world.record(Event::Accepted { key: key.to_owned(), id: id.clone() });
         Ok(id)

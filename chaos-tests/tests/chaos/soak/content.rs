@@ -1,5 +1,7 @@
 //! What a message says, and how a target treats it. The content decides that, so targets need no state.
 
+use std::collections::BTreeMap;
+
 use hub_chaos_tests::history::{Answer, Attempt, Event};
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +60,13 @@ pub(super) struct Delivery {
     publication_id: Option<String>,
     tenant: Option<String>,
     content: Content,
+    saga: Option<SagaFields>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct SagaFields {
+    /// Absent unless a step of the saga waits.
+    signals: Option<BTreeMap<String, String>>,
 }
 
 impl Delivery {
@@ -78,6 +87,12 @@ impl Delivery {
             id: self.id.clone(),
             publication: self.publication_id.clone(),
         }
+    }
+
+    /// The values of signals that it brings, if its saga has waits.
+    pub(super) fn carried(&self) -> Option<Event> {
+        let signals = self.saga.as_ref()?.signals.clone()?;
+        Some(Event::Carried { key: self.content.key.clone(), signals })
     }
 
     /// The trouble of this attempt.

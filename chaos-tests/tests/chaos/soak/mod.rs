@@ -7,6 +7,7 @@
 //! | `HUB_SOAK_PACE_MS` | the time between two jobs of each kind of work |
 //! | `HUB_SOAK_HISTORY` | the history of an earlier run: only checks and draws it again |
 
+mod checkouts;
 mod clients;
 mod consumers;
 mod content;

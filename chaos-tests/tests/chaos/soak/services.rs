@@ -70,8 +70,12 @@ async fn respond(
     }
 
     if body["message_type"] == SAGA_END_TYPE {
+        let key = String::deserialize(&body["content"]["context"])?;
+        if let Some(signals) = Option::deserialize(&body["content"]["signals"])? {
+            history.record(Event::Carried { key: key.clone(), signals });
+        }
         history.record(Event::SagaAnnounced {
-            key: String::deserialize(&body["content"]["context"])?,
+            key,
             id: String::deserialize(&body["id"])?,
             completed: body["content"]["status"] == "completed",
         });
@@ -80,6 +84,9 @@ async fn respond(
 
     let delivery = Delivery::deserialize(body)?;
     history.record(delivery.arrival());
+    if let Some(carried) = delivery.carried() {
+        history.record(carried);
+    }
     if delivery.target_service == DEFERRING {
         deferred.unbounded_send(delivery)?;
         return Ok(Response::builder().status(202).header("hub-defer", LEASE_SECONDS).body(String::new())?);
