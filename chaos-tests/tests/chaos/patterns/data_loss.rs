@@ -261,7 +261,7 @@ async fn reaches(api: &Api, path: &str, status: &str) -> anyhow::Result<()> {
     .await
 }
 
-async fn finding(api: &Api) -> anyhow::Result<Option<Value>> {
+pub(super) async fn finding(api: &Api) -> anyhow::Result<Option<Value>> {
     let overview = api.get("/overview").await?;
     Ok(overview["findings"]
         .as_array()

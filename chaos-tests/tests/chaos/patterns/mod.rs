@@ -16,3 +16,4 @@ pub(crate) mod server;
 mod strict;
 mod subscribers;
 mod topic;
+mod waiting_sagas;
