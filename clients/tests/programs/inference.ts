@@ -27,7 +27,9 @@ new Receiver({ database })
   .on<SagaEnd<{ id: number }>>("ended", ({ content }) => [
     content.saga_id.trim(),
     content.context.id.toFixed(),
+    content.signals?.pay,
   ])
+  .on("step", ({ saga }) => saga?.signals.pay)
   .on<string>("unchecked", ({ content }) => content.trim());
 
 (await hub.request("a", "t", null, { reply: z.string() })).trim();
@@ -35,6 +37,11 @@ await hub.sendBatch([{ topic: "a", message_type: "t", content: 1 }]);
 await hub.updateService("a", { delivery: { max_concurrency: null }, retry: null, tags: null });
 // @ts-expect-error -- An address is no setting.
 await hub.updateService("a", { url: "http://a.test" });
+
+const id = await hub.startSaga([{ name: "approve", wait: { timeout_seconds: 60 } }], { key: "order-7" });
+(await hub.signalSaga("approve", { id, value: { by: "sales" } })).status.trim();
+(await hub.findSagas("order-7")).map((saga) => saga.key?.trim());
+await database.transaction((tx) => outgoing(tx).abortSaga({ key: "order-7" }));
 
 const other = await DrizzleDatabase.open(drizzlePostgresJs(""), hub);
 await other.transaction((tx) => tx.select().from(schema.hubInbox));
