@@ -15,6 +15,7 @@ use crate::saga::{Definition, Limits, Refused, Saga};
 
 const WITHHELD_ERROR: &str =
     "a restore, a recovery or a loss of writes has stopped its saga; it may have been delivered before";
+const ABORTED_ERROR: &str = "its saga was aborted";
 
 impl State {
     /// Whether a saga has sent this message before a restore stopped it. The lost part may have undone the
@@ -31,12 +32,22 @@ impl State {
     }
 
     /// The settlement that ends a claimed message in place of an attempt, if [its saga withholds
-    /// it](Self::withholds_saga_message).
+    /// it](Self::withholds_saga_message), or only waits to cancel it.
     #[must_use]
     pub fn settlement_if_withheld(&self, claimed: &Claimed) -> Option<Settlement> {
-        let saga = claimed.message.saga()?.origin.id;
-        self.withholds_saga_message(saga, claimed.message.id).then(|| Settlement {
-            error: Some(WITHHELD_ERROR.into()),
+        let (saga, message) = (claimed.message.saga()?.origin.id, claimed.message.id);
+
+        // The leader can cancel only between two attempts, and a short backoff leaves it no time for that.
+        let error = if self.withholds_saga_message(saga, message) {
+            WITHHELD_ERROR
+        } else if self.sagas.by_message().get(&message)?.is_aborting() {
+            ABORTED_ERROR
+        } else {
+            return None;
+        };
+
+        Some(Settlement {
+            error: Some(error.into()),
             ..Settlement::without_attempt(claimed.claim.clone(), SettleOutcome::Expired)
         })
     }
