@@ -164,6 +164,10 @@ impl Saga {
         let status = self.status();
         match self.signal_of(signal.step) {
             Some(first) if first.fingerprint == signal.fingerprint => return Ok(()),
+            // A payment can succeed after it has failed, and then needs a refund like any late one.
+            Some(first) if first.rejection().is_some() && signal.value().is_some() => {
+                return Err(Refused::LateSignal { status });
+            }
             Some(_) => return Err(Refused::OtherSignal { status }),
             None if !self.lacks_signal(signal.step) => return Err(Refused::NotWaiting),
             None if self.cause.is_some() => return Err(Refused::LateSignal { status }),
