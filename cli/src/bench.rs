@@ -68,6 +68,9 @@ struct ClusterArgs {
     /// Redis as the shared cache of the nodes.
     #[arg(long, global = true, value_name = "URL")]
     redis_url: Option<SecretString>,
+    /// First start this many sagas of 1 KB that wait for a signal, and measure the idle nodes with them.
+    #[arg(long, global = true, conflicts_with = "urls", value_name = "N")]
+    waiting_sagas: Option<u32>,
     /// Measure a cluster that runs already; repeat it for each node.
     #[arg(long = "url", global = true, value_parser = Addresses::parse, value_name = "URL")]
     urls: Vec<Addresses>,
@@ -93,6 +96,7 @@ impl ClusterArgs {
                 self.rabbitmq_url.is_some() && self.database_url.is_none(),
             ),
             ("--redis-url", self.redis_url.is_some()),
+            ("--waiting-sagas", self.waiting_sagas.is_some()),
         ];
         match given.into_iter().find(|(_, is_given)| *is_given) {
             Some((name, _)) => Err(Failure::Usage(format!("bench compare does not support {name}"))),
@@ -179,12 +183,13 @@ async fn run_one(
         targets,
         deliver,
     };
-    measure(&options, &job, output, stop).await
+    measure(&options, &job, cluster.waiting_sagas, output, stop).await
 }
 
 async fn measure(
     options: &HarnessOptions,
     job: &Job,
+    waiting_sagas: Option<u32>,
     output: Output,
     stop: &mut dev::ShutdownSignal,
 ) -> Result<(), Failure> {
@@ -194,7 +199,7 @@ async fn measure(
     }
     let built = unless_stopped(stop, Harness::build(options)).await.ok_or_else(stopped)?;
     let mut harness = built.map_err(to_failure)?;
-    let report = unless_stopped(stop, run_job(&mut harness, job, &progress)).await;
+    let report = unless_stopped(stop, run_job(&mut harness, job, waiting_sagas, &progress)).await;
     clean_up(&harness, options, &progress, report.is_none(), stop).await;
     let JobReport { lines, document, lost } = report.unwrap_or_else(|| Err(stopped()))?;
     unless_stopped(stop, harness.close()).await.ok_or_else(stopped)?.map_err(to_failure)?;
@@ -249,10 +254,24 @@ struct JobReport {
     lost: u64,
 }
 
-/// Registers the targets, and does the job.
-async fn run_job(harness: &mut Harness, job: &Job, progress: &Progress) -> Result<JobReport, Failure> {
+/// Registers the targets, starts the sagas that are to wait, and does the job.
+async fn run_job(
+    harness: &mut Harness,
+    job: &Job,
+    waiting_sagas: Option<u32>,
+    progress: &Progress,
+) -> Result<JobReport, Failure> {
     harness.open().await.map_err(to_failure)?;
-    let (lines, document, lost) = match job {
+    let waiting = match waiting_sagas {
+        Some(count) => Some(
+            bench::start_waiting_sagas(harness, count, &|text| progress.report(text))
+                .await
+                .map_err(to_failure)?,
+        ),
+        None => None,
+    };
+
+    let (mut lines, document, lost) = match job {
         Job::Steady(job) => {
             let report = bench::run(harness, job, &|text| progress.report(text)).await.map_err(to_failure)?;
             (report.lines(), serde_json::to_value(&report), report.lost)
@@ -285,7 +304,13 @@ async fn run_job(harness: &mut Harness, job: &Job, progress: &Progress) -> Resul
             (report.lines(), serde_json::to_value(&report), report.lost)
         }
     };
-    Ok(JobReport { lines, document: document.map_err(Failure::failed)?, lost })
+
+    let mut document = document.map_err(Failure::failed)?;
+    if let Some(waiting) = waiting {
+        lines.extend(waiting.lines());
+        document["waiting_sagas"] = serde_json::to_value(waiting).map_err(Failure::failed)?;
+    }
+    Ok(JobReport { lines, document, lost })
 }
 
 pub(super) fn to_failure(error: bench::Error) -> Failure {

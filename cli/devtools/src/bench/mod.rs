@@ -22,6 +22,7 @@ mod report;
 mod steady;
 mod transactions;
 mod verify;
+mod waiting_sagas;
 
 pub use aged::{AgedOptions, AgedReport, run as run_aged};
 pub use backlog::{BacklogOptions, BacklogReport, run as run_backlog};
@@ -42,3 +43,4 @@ pub use receiver::{Handler, Receiver};
 pub use report::{NodeUsage, Report};
 pub use steady::{Operation, SteadyOptions, run};
 pub use transactions::{TransactionsOptions, TransactionsReport, run as run_transactions};
+pub use waiting_sagas::{WaitingSagasReport, run as start_waiting_sagas};
