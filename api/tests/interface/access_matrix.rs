@@ -63,6 +63,10 @@ const OWNERS_AND_OPERATORS: &[(&str, &str, &str)] = &[
     ("prepareTransaction", "POST /transactions/TRANSACTION/prepare", ""),
     ("commitTransaction", "POST /transactions/TRANSACTION/commit", ""),
     ("abortSaga", "POST /sagas/SAGA/abort", ""),
+    ("abortSagaByKey", "POST /sagas/abort", ABORT_BY_KEY),
+    ("signalSaga", "POST /sagas/SAGA/signal", SIGNAL),
+    ("signalSagaByKey", "POST /sagas/signal", SIGNAL_BY_KEY),
+    ("expireSagaWait", "POST /sagas/SAGA/expire", SIGNAL),
     ("retrySaga", "POST /sagas/SAGA/retry", ""),
     ("resolveSaga", "POST /sagas/SAGA/resolve", r#"{"outcome": "done", "note": "n"}"#),
     ("testService", "POST /services/NAME/test", ""),
@@ -125,6 +129,9 @@ const MANAGED: &[(&str, &str, &str)] = &[
     ("forceBreakerClosed", "POST /circuit-breakers/stock/force-close", REASON),
     ("observeBreaker", "POST /circuit-breakers/stock/observe", REASON),
     ("configureBreaker", "PUT /circuit-breakers/stock/config", BREAKER_CONFIG),
+    ("getSaga", "GET /sagas/SAGA", ""),
+    ("signalSaga", "POST /sagas/SAGA/signal", SIGNAL),
+    ("signalSagaByKey", "POST /sagas/signal", SIGNAL_BY_KEY),
     ("getTopic", "GET /topics/orders", ""),
     ("getServiceAccess", "GET /services/stock/access", ""),
     ("putServiceAccess", "PUT /services/stock/access", r#"{"senders": []}"#),
@@ -147,6 +154,7 @@ const MANAGED_LISTS: &[(&str, &str, &str)] = &[
     ("listServiceStats", "GET /stats/services", "stock"),
     ("listBreakers", "GET /circuit-breakers", "stock"),
     ("listTopics", "GET /topics", "orders"),
+    ("listSagas", "GET /sagas", "stock"),
     ("listAccessRules", "GET /access", "stock"),
     ("getOverview", "GET /overview", "stock"),
 ];
@@ -158,6 +166,10 @@ const BREAKER_CONFIG: &str = r#"{"failure_threshold": 9}"#;
 
 const SAGA: &str =
     r#"{"steps": [{"name": "a", "target_service": "stock", "action": {BODY}, "compensation": {BODY}}]}"#;
+const WAITING_SAGA: &str = r#"{"key": "7", "steps": [{"name": "a", "target_service": "stock", "action": {BODY}, "wait": {"timeout_seconds": 9}}]}"#;
+const SIGNAL: &str = r#"{"step": "a"}"#;
+const SIGNAL_BY_KEY: &str = r#"{"sender_service": "shop", "key": "7", "step": "a"}"#;
+const ABORT_BY_KEY: &str = r#"{"sender_service": "shop", "key": "7"}"#;
 const SCHEDULE: &str = r#"{"every_seconds": 60, "message": {MESSAGE}}"#;
 
 /// What one service has done before the rules came, which allow only `shop`.
@@ -186,7 +198,7 @@ impl World {
             (Some("OPEN"), "POST /messages", r#"{MESSAGE}"#),
             (Some("HELD"), "POST /messages?hold=true", r#"{MESSAGE, "check": {"path": "/check"}}"#),
             (Some("TRANSACTION"), "POST /transactions", r#"{"metadata": {"note": "secret"}}"#),
-            (Some("SAGA"), "POST /sagas", SAGA),
+            (Some("SAGA"), "POST /sagas", WAITING_SAGA),
         ] {
             let response = world.harness.call_as(owner, world.call(line, body)).await;
             assert!(response.status.is_success(), "{line}: {}", response.text());
@@ -372,7 +384,9 @@ async fn lists_show_a_manager_only_its_own() {
 async fn every_other_operation_refuses_even_a_manager_of_everything() {
     let world = World::managed().await;
     let rows = [MANAGED, MANAGED_LISTS].concat().into_iter().map(|(id, ..)| id);
-    let allowed: BTreeSet<_> = rows.chain(["getSession", "signIn", "signOut"]).collect();
+    // Only the manager of a saga's sender aborts it, which `saga_signals` tests.
+    let allowed: BTreeSet<_> =
+        rows.chain(["getSession", "signIn", "signOut", "abortSaga", "abortSagaByKey"]).collect();
 
     for (id, method, path) in operations().into_iter().filter(|(id, ..)| !allowed.contains(id.as_str())) {
         let Some(path) = path.strip_prefix("/api/v1") else { continue };

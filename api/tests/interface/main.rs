@@ -57,6 +57,7 @@ mod repeats_by_value;
 mod replies;
 mod reregistration;
 mod revocations;
+mod saga_signals;
 mod sagas;
 mod schedules;
 mod schema;

@@ -37,7 +37,7 @@ pub async fn start(harness: &Harness) -> SagaId {
     post(harness, &definition()).await.expect(202).json()["id"].as_str().unwrap().parse().unwrap()
 }
 
-fn saga(harness: &Harness, id: SagaId) -> Arc<Saga> {
+pub fn saga(harness: &Harness, id: SagaId) -> Arc<Saga> {
     harness.fakes.control.view().sagas.get(id).unwrap().clone()
 }
 
@@ -88,6 +88,11 @@ async fn a_definition_that_cannot_work_is_refused_with_its_field() {
         ("/steps/0/action/ttl_seconds", json!(5)),
         ("/steps/0/compensation/message_type", Value::Null),
         ("/steps/1/compensation", json!({"message_type": "t", "content": 1})),
+        ("/steps/1/wait", json!({"timeout_seconds": 60})),
+        ("/steps/0/wait", json!(60)),
+        ("/steps/0/action", Value::Null),
+        ("/key", json!("")),
+        ("/key", json!(7)),
     ] {
         let mut body = definition();
         let (parent, field) = pointer.rsplit_once('/').unwrap();

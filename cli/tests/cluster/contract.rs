@@ -426,6 +426,23 @@ async fn sagas_and_schedules(api: &Contract, url: &str, name: &str) -> anyhow::R
     }
     call(200, Method::DELETE, &format!("{saga}/content"), None).await?;
 
+    let steps = ["first", "second"].map(|name| json!({"name": name, "wait": {"timeout_seconds": 600}}));
+    let waiting = json!({"sender_service": "tester", "key": name, "steps": steps});
+    let started = call(202, Method::POST, "/api/v1/sagas", Some(waiting)).await?;
+    let waiting = format!("/api/v1/sagas/{}", started["id"].as_str().context("no id")?);
+    for (status, path, body) in [
+        (200, format!("{waiting}/signal"), json!({"step": "first", "value": 1})),
+        (200, format!("{waiting}/expire"), json!({"step": "second"})),
+        (
+            409,
+            "/api/v1/sagas/signal".to_owned(),
+            json!({"sender_service": "tester", "key": name, "step": "second"}),
+        ),
+        (200, "/api/v1/sagas/abort".to_owned(), json!({"sender_service": "tester", "key": name})),
+    ] {
+        call(status, Method::POST, &path, Some(body)).await?;
+    }
+
     let schedule = format!("/api/v1/schedules/{name}");
     call(201, Method::PUT, &schedule, Some(json!({"cron": "@yearly", "message": message(name)}))).await?;
     for (status, action) in [(200, "disable"), (202, "run"), (200, "enable")] {

@@ -14,6 +14,8 @@ use crate::message::Status::{Cancelled, DeadLetter, Discarded};
 use crate::message::{self, Attempt, Record, Template};
 use crate::time::Timestamp;
 
+mod waits;
+
 const START: Timestamp = Timestamp::EARLIEST_NOW;
 const DAY: Duration = Duration::from_secs(86_400);
 const TIMEOUT: TargetResponse = TargetResponse::Failed(TransportError::Timeout);

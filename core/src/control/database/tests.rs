@@ -161,3 +161,19 @@ fn a_lost_message_does_not_decide_a_transaction_whose_decision_may_be_lost() {
 
     assert_eq!(machine.state.transactions.get(id).unwrap().decision(), None);
 }
+
+#[test]
+fn lost_writes_leave_a_waiting_saga_running_and_its_delivered_action_stale() {
+    let machine = &mut marked();
+    let (id, definition) = (SagaId(Uuid::from_u128(1)), Arc::new(saga::tests::definition("w")));
+    apply_checked(machine, Command::Saga(SagaCommand::Start { id, definition, limits: saga::Limits::FIXED }));
+    let message = machine.state.sagas.get(id).unwrap().current.message;
+    let report = saga::Outcome::Delivered.into();
+    apply_checked(machine, Command::Saga(SagaCommand::Advance { id, message, report }));
+
+    let rewound = DatabaseCommand::Rewound { lost: marker(1), marker: marker(2), since: since() };
+    assert_eq!(apply_checked(machine, Command::Database(rewound)), Reply::Done);
+
+    assert!(machine.state.sagas.get(id).unwrap().is_waiting());
+    assert!(machine.state.is_stale_saga_message(id, message));
+}

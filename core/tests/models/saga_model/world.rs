@@ -1,20 +1,24 @@
-//! One saga with its leader, a deposed leader, the store, the participants and an operator.
+//! One saga with its leader, a deposed leader, the store, the participants, those who signal it, and an
+//! operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::control::Formats;
 use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, SagaId};
-use hub_core::message::{Status, Template};
+use hub_core::message::{Fingerprint, Status, Template};
 use hub_core::origin::SagaPhase;
-use hub_core::saga::{Definition, Instruction, Observation, Outcome, Resolution, Saga, Step};
+use hub_core::saga::{
+    Cause, Definition, Instruction, Observation, Outcome, Resolution, Saga, Signal, SignalContent, Step,
+};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 
 use super::attempts::{Attempts, Response};
 
-/// The clock moves by this much: first past the timeout, then past the retention.
+/// The clock moves by this much: first to the timeout of the saga or of a wait, then past the retention.
 const TICK: Duration = Duration::from_secs(60);
 pub(super) const LONG_RETENTION: Duration = Duration::from_secs(120);
 
@@ -28,6 +32,10 @@ pub(super) enum Bug {
     DeliversAfterRestore,
     TrustsRetryRules,
     TrustsFanOut,
+    SkipsWaits,
+    ForgetsEarlySignals,
+    AbortsAtPivot,
+    CompensatesRestoredWait,
 }
 
 /// What a participant has stored about its step.
@@ -74,6 +82,13 @@ pub(super) enum Event {
     Crash,
     Tick,
     Abort,
+    /// At any time, and any number of times.
+    Signal {
+        step: usize,
+        rejects: bool,
+    },
+    /// Any leader's command for a wait that is due. Signals can come between the tick and this.
+    TimeOut,
     Retry,
     Resolve {
         is_done: bool,
@@ -104,11 +119,18 @@ pub(super) enum MessageEvent {
 impl Event {
     pub(super) const fn is_progress(self) -> bool {
         use MessageEvent::{Accept, Claim, Expire};
-        matches!(self, Self::Read | Self::Act | Self::Message(_, Claim | Accept | Expire))
+        matches!(
+            self,
+            Self::Read
+                | Self::Act
+                | Self::Signal { .. }
+                | Self::TimeOut
+                | Self::Message(_, Claim | Accept | Expire)
+        )
     }
 
     /// Faults are counted, which keeps the model finite.
-    const fn is_fault(self) -> bool {
+    pub(super) const fn is_fault(self) -> bool {
         use MessageEvent::{Cancel, Delete, GiveUp, NoAnswer, Replay, Respond};
         matches!(
             self,
@@ -128,6 +150,8 @@ pub(super) struct World {
     pub(super) rows: Vec<Row>,
     /// Calls that the hub has given up on, and that may still arrive.
     pub(super) late_calls: BTreeSet<Call>,
+    /// The steps that must wait, each with whether the signal that got a 200 has rejected it.
+    pub(super) waits: BTreeMap<usize, Option<bool>>,
     store: Store,
     leader: Option<Intent>,
     deposed: Option<Intent>,
@@ -139,11 +163,16 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(steps: usize, pivot: Option<usize>, retention: Duration, faults: u8, bug: Bug) -> Self {
+    /// One step for each letter: `c` has a compensation, `w` also waits, `a` only waits, `p` is the pivot, and
+    /// `-` comes after it.
+    pub(super) fn new(shape: &str, retention: Duration, faults: u8, bug: Bug) -> Self {
         let template = Template::new("a".parse().unwrap(), "b".parse().unwrap(), "t", "1");
-        let step = |index| Step {
-            compensation: pivot.is_none_or(|pivot| index < pivot).then(|| template.clone()),
-            is_pivot: pivot == Some(index),
+        let waits = |letter| matches!(letter, 'w' | 'a');
+        let step = |(index, letter)| Step {
+            action: (letter != 'a').then(|| template.clone()),
+            compensation: matches!(letter, 'c' | 'w').then(|| template.clone()),
+            is_pivot: letter == 'p',
+            wait_s: (waits(letter) && bug != Bug::SkipsWaits).then_some(60),
             ..Step::new(format!("s{index}").parse().unwrap(), template.clone())
         };
         let definition = Definition {
@@ -151,14 +180,20 @@ impl World {
             idempotency_key: None,
             key: None,
             timeout_s: 60,
-            steps: (0..steps).map(step).collect(),
+            steps: shape.chars().enumerate().map(step).collect(),
             on_end: None,
             traceparent: None,
         };
         let now = Timestamp::EPOCH;
         Self {
             saga: Saga::start(SagaId(Uuid::nil()), Arc::new(definition), now),
-            rows: vec![Row::Missing; steps],
+            rows: vec![Row::Missing; shape.len()],
+            waits: shape
+                .chars()
+                .enumerate()
+                .filter(|(_, letter)| waits(*letter))
+                .map(|(step, _)| (step, None))
+                .collect(),
             late_calls: BTreeSet::new(),
             store: Store::new(),
             leader: None,
@@ -187,6 +222,10 @@ impl World {
                 Event::Resolve { is_done: false },
             ]);
         }
+        for step in self.waits.keys().copied() {
+            events.extend([false, true].map(|rejects| Event::Signal { step, rejects }));
+        }
+        events.extend(self.saga.waits_until().filter(|end| *end <= self.now).map(|_| Event::TimeOut));
         events.extend(self.late_calls.iter().copied().map(Event::Arrive));
         for (id, message) in &self.store {
             // For other messages, each further fault leads to the same move as `GiveUp`.
@@ -230,7 +269,8 @@ impl World {
             Event::DeposedActs => self.deposed.take().map(|intent| self.act(intent))?,
             Event::Crash => {
                 self.deposed = self.leader.take();
-                self.leader = self.saga.is_active().then(|| self.intent(Instruction::Send));
+                self.leader = (self.saga.is_active() && !self.saga.is_waiting())
+                    .then(|| self.intent(Instruction::Send));
             }
             Event::Tick => {
                 self.now = self.now.plus(TICK);
@@ -240,13 +280,16 @@ impl World {
                 }
             }
             // After a restore, the operator first checks that the pivot has not happened.
-            Event::Abort
-                if self.saga.was_restored
-                    && self.rows.get(self.saga.definition.pivot()) == Some(&Row::Done) =>
-            {
-                return None;
+            Event::Abort if self.saga.was_restored && self.has_done_pivot() => return None,
+            Event::Abort if self.bug == Bug::AbortsAtPivot && self.saga.is_at_pivot() => {
+                self.saga.cause = Some(Cause::Aborted)
             }
-            Event::Abort => self.saga.abort(self.now).ok()?,
+            Event::Abort => self.saga.abort_under(Formats::NEWEST, self.now).ok()?,
+            Event::Signal { step, rejects } => self.signal(step, rejects)?,
+            Event::TimeOut if self.bug == Bug::CompensatesRestoredWait && self.saga.was_restored => {
+                self.saga.abort(self.now).ok()?
+            }
+            Event::TimeOut => self.saga.time_out(self.saga.current.step, self.now).ok()?,
             // And before a restored pivot that its participant has never seen is retried, that no earlier
             // step is undone.
             Event::Retry
@@ -282,6 +325,34 @@ impl World {
             Event::Message(id, event) => self.change_message(id, event)?,
         }
         Some(())
+    }
+
+    fn signal(&mut self, step: usize, rejects: bool) -> Option<()> {
+        // The application knows what it has signalled, even if a restore has lost that.
+        if self.saga.was_restored && self.waits[&step] == Some(!rejects) {
+            return None;
+        }
+
+        let content =
+            if rejects { SignalContent::Rejection("no".into()) } else { SignalContent::Value("1".into()) };
+        let fingerprint = Fingerprint([rejects.into(); 16]);
+        let signal = Signal { step, content, fingerprint, by: "a".into(), received_at: Timestamp::EPOCH };
+
+        let is_early = !self.saga.is_waiting() || self.saga.current.step != step;
+        if !(self.bug == Bug::ForgetsEarlySignals && is_early && self.saga.cause.is_none()) {
+            self.saga.signal(signal, self.now).ok()?;
+        }
+        self.waits.insert(step, Some(rejects));
+        Some(())
+    }
+
+    /// Whether the participant has done the action of this step, if it has one.
+    pub(super) fn has_acted(&self, step: usize) -> bool {
+        self.rows[step] == Row::Done || self.saga.definition.steps[step].action.is_none()
+    }
+
+    pub(super) fn has_done_pivot(&self) -> bool {
+        self.rows.get(self.saga.definition.pivot()) == Some(&Row::Done)
     }
 
     fn read(&self) -> Option<Instruction> {
@@ -336,11 +407,20 @@ impl World {
     }
 
     fn act(&mut self, Intent { id, message, instruction }: Intent) {
+        let is_untried = self.store.get(&id).is_some_and(|stored| stored.attempts == Attempts::default());
+
         match (instruction, self.store.get_mut(&id).map(|stored| &mut stored.status)) {
             (Instruction::Send, None) => {
                 self.store.insert(id, message);
             }
             (Instruction::Cancel, Some(status @ Status::Pending)) => *status = Status::Cancelled,
+            (Instruction::Withdraw, Some(status @ Status::Pending)) if is_untried => {
+                *status = Status::Cancelled
+            }
+            (Instruction::Withdraw, Some(Status::Pending | Status::Delivering))
+            | (Instruction::RefuseAbort, _) => {
+                self.saga.refuse_abort(id);
+            }
             (Instruction::Discard, Some(status @ Status::DeadLetter)) => *status = Status::Discarded,
             (Instruction::Report(report), _) => {
                 self.saga.advance(id, report, self.now);
@@ -363,9 +443,10 @@ impl World {
     fn resolve(&mut self, is_done: bool) -> Option<()> {
         self.withdraw()?;
         let current = &self.saga.current;
-        let earlier_are_done = self.rows[..current.step].iter().all(|row| *row == Row::Done);
+        let earlier_are_done = (0..current.step).all(|step| self.has_acted(step));
         self.rows[current.step] = match (current.phase, self.rows[current.step]) {
             (SagaPhase::Compensation, _) => Row::Compensated,
+            (_, row) if self.saga.step()?.action.is_none() && earlier_are_done => row,
             (_, Row::Missing | Row::Done) if is_done && earlier_are_done => Row::Done,
             (_, Row::Missing) if !is_done => Row::Refused,
             _ => return None,

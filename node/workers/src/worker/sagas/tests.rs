@@ -28,6 +28,10 @@ struct Fixture {
 
 impl Fixture {
     async fn start(retention: Duration) -> Self {
+        Self::start_with(retention, |_| {}).await
+    }
+
+    async fn start_with(retention: Duration, change: impl FnOnce(&mut [Step])) -> Self {
         let mut harness = DriverHarness::new(BacklogLimits { count: 0, ..BacklogLimits::NONE }).await;
         let ports = harness.ports.clone();
         let (watcher, poller) = Watcher::new(ports.queue.clone(), ports.clock.clone());
@@ -51,12 +55,15 @@ impl Fixture {
             compensation: Some(template(format!("undo {name}"))),
             ..Step::new(name.parse().unwrap(), template(format!("do {name}")))
         };
+        let mut steps = vec![step("a"), step("b")];
+        change(&mut steps);
+
         let definition = Arc::new(Definition {
             owner: "shop".into(),
             key: None,
             idempotency_key: Some(("key".into(), Fingerprint([1; 16]))),
             timeout_s: TIMEOUT.as_secs() as u32,
-            steps: vec![step("a"), step("b")],
+            steps,
             on_end: Some(template("ended".to_owned())),
             traceparent: None,
         });
@@ -308,4 +315,47 @@ async fn the_end_message_outlives_a_leader_and_is_stored_once_before_the_saga_is
     eventually(async || fixture.harness.state().sagas.ended().is_empty().then_some(())).await;
     assert_eq!(fixture.status(id).await, Some(message::Status::Delivered));
     assert_eq!(fixture.store().due_targets().await.unwrap(), []);
+}
+
+fn end_with_pivot(steps: &mut [Step]) {
+    (steps[1].is_pivot, steps[1].compensation) = (true, None);
+}
+
+#[tokio::test]
+async fn a_wait_outlasts_the_timeout_of_its_saga_and_compensates_at_its_own() {
+    let fixture = Fixture::start_with(DAY, |steps| steps[0].wait_s = Some(3_600)).await;
+    fixture.process("do a").await;
+    let end = eventually(async || fixture.saga().waits_until()).await;
+
+    fixture.pass(Duration::from_secs(3_600)).await;
+
+    let saga = fixture.reaches(Status::Compensating).await;
+    assert_eq!((saga.cause, saga.updated_at >= end), (Some(Cause::Timeout), true));
+    fixture.receive("undo a").await;
+}
+
+#[tokio::test]
+async fn an_abort_withdraws_a_pivot_that_nobody_has_received() {
+    let fixture = Fixture::start_with(DAY, end_with_pivot).await;
+    fixture.process("do a").await;
+    let pivot = fixture.second_action().await;
+
+    fixture.harness.control.apply(Command::Saga(SagaCommand::Abort { id: fixture.id }));
+
+    assert_eq!(fixture.reaches(Status::Compensating).await.cause, Some(Cause::Aborted));
+    assert_eq!(fixture.status(pivot).await, Some(message::Status::Cancelled));
+}
+
+#[tokio::test]
+async fn an_abort_is_refused_once_a_consumer_has_the_pivot_and_the_saga_completes() {
+    let fixture = Fixture::start_with(DAY, end_with_pivot).await;
+    fixture.process("do a").await;
+    let pivot = fixture.receive("do b").await;
+
+    fixture.harness.control.apply(Command::Saga(SagaCommand::Abort { id: fixture.id }));
+    assert!(fixture.saga().is_abort_pending);
+    eventually(async || (!fixture.saga().is_rolling_back()).then_some(())).await;
+
+    fixture.ack(&pivot, "").await;
+    fixture.reaches(Status::Completed).await;
 }
