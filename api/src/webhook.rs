@@ -107,14 +107,17 @@ pub struct SagaEnd {
     /// Why it has compensated; null if it is completed.
     #[schema(value_type = Option<crate::enums::SagaCause>, required = true)]
     pub cause: Option<String>,
-    /// The step whose action did not succeed; null if there is none.
+    /// The step whose action did not succeed, or that lacks its signal; null if there is none.
     #[schema(required = true)]
     pub failed_step: Option<String>,
-    /// The response that has rejected that step, or null.
+    /// The response or the signal's reason that has rejected that step, or null.
     pub rejection: Value,
     /// The replies to the actions that succeeded, by step, even if they were compensated.
     #[schema(value_type = Object)]
     pub replies: Value,
+    /// The values of the signals, by step. Only in a saga of which a step waits.
+    #[schema(value_type = Object, required = false)]
+    pub signals: Option<Value>,
     /// `on_end.context`, or null.
     pub context: Value,
 }

@@ -52,6 +52,18 @@ const ENDED_LIST: &[Column] = &[
     ("ENDED", "/ended_at"),
 ];
 
+/// The sagas of a key, of which at most one for each sender is open.
+const KEY_LIST: &[Column] = &[
+    ("ID", "/id"),
+    ("SENDER", "/sender_service"),
+    ("STATUS", "/status"),
+    ("STEP", "/step"),
+    ("CAUSE", "/cause"),
+    ("WAITS UNTIL", "/waiting_until"),
+    ("STARTED", "/created_at"),
+    ("ENDED", "/ended_at"),
+];
+
 const ITEM: &[Column] = &[
     ("id", "/id"),
     ("status", "/status"),
@@ -302,16 +314,12 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             return if wait.is_some() { require_completed(&response) } else { Ok(()) };
         }
         Command::List { status, key, idempotency_key, sender, waiting, owner, page } => {
-            let columns = if status.as_deref().is_some_and(|status| ENDED.contains(&status)) {
-                ENDED_LIST
-            } else {
-                LIST
+            let is_ended = status.as_deref().is_some_and(|status| ENDED.contains(&status));
+            let (key_name, columns) = match &key {
+                Some(key) if is_saga_key(&client, key).await? => ("key", KEY_LIST),
+                _ => ("idempotency_key", if is_ended { ENDED_LIST } else { LIST }),
             };
 
-            let key_name = match &key {
-                Some(key) if is_saga_key(&client, key).await? => "key",
-                _ => "idempotency_key",
-            };
             let filters = [
                 ("status", status),
                 (key_name, key.or(idempotency_key)),

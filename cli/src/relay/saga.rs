@@ -132,7 +132,7 @@ impl SagaRequest {
         }
 
         let detail = format!(
-            "its idempotency key is that of the compensated saga {id}, so it starts no other: to try again under the same name, give the saga a `key` in place of the idempotency key"
+            "its idempotency key is that of the compensated saga {id}, so it starts no other: if it is meant as a new attempt, name the saga with `key` alone"
         );
         Ok(SagaOutcome::Ignored(Ignored { reason: COMPENSATED_REPEAT, detail }))
     }

@@ -3173,9 +3173,9 @@ export interface components {
       cause: (string | null) & (components["schemas"]["SagaCause"] | unknown);
       /** @description `on_end.context`, or null. */
       context: unknown;
-      /** @description The step whose action did not succeed; null if there is none. */
+      /** @description The step whose action did not succeed, or that lacks its signal; null if there is none. */
       failed_step: string | null;
-      /** @description The response that has rejected that step, or null. */
+      /** @description The response or the signal's reason that has rejected that step, or null. */
       rejection: unknown;
       /** @description The replies to the actions that succeeded, by step, even if they were compensated. */
       replies: {
@@ -3186,6 +3186,10 @@ export interface components {
        * @description The saga.
        */
       saga_id: string;
+      /** @description The values of the signals, by step. Only in a saga of which a step waits. */
+      signals?: {
+        [key: string]: unknown;
+      };
       /** @description `completed` or `compensated`. */
       status: string & (components["schemas"]["SagaStatus"] | unknown);
     };
@@ -3590,6 +3594,8 @@ export interface components {
       /** @description Why it is stuck. */
       stuck_reason?: (string | null) & (components["schemas"]["SagaStuckReason"] | unknown);
       waiting_for?: components["schemas"]["WaitingFor"] | null;
+      /** @description Whether it was open during a restore. Only an operator can then abort it. */
+      was_restored?: boolean;
     };
     /** @description The wait of a step for its signal. */
     SagaWaitInput: {

@@ -92,5 +92,13 @@ fn takes(spec: &JobSpec, saga: &Saga) -> bool {
             && (selector.tenant.is_none() || selector.tenant == template.tenant)
             && selector.correlation_id.as_deref().is_none_or(is_correlated)
     };
-    saga.erased_at.is_none() && was_open && saga.definition.templates().any(matches)
+
+    // A saga that only waits has no message, but its key and its signals can hold personal data.
+    let matches_itself = selector.target.is_none()
+        && selector.message_type.is_none()
+        && selector.tenant.is_none()
+        && (selector.sender.is_none() || selector.sender.as_ref() == saga.definition.sender())
+        && selector.correlation_id.as_deref().is_none_or(|id| id == shared_id);
+
+    saga.erased_at.is_none() && was_open && (matches_itself || saga.definition.templates().any(matches))
 }

@@ -117,7 +117,13 @@ async fn abort_found(hub: &Hub, change: &ChangeRequest, found: FoundSaga) -> Res
         }
         change.set_resource(saga.id);
         let command = Command::Saga(SagaCommand::Abort { id: saga.id });
-        let mut found = FoundSaga::from_change(change.propose(hub, command, hub.deadline()).await?)?;
+        let mut found = match change.propose(hub, command, hub.deadline()).await {
+            // It has gone on since it was read.
+            Err(problem) if problem.code() == code::SAGA_CONFLICT => {
+                return Err(hub.view.with(|state| too_late(state.sagas.get(saga.id).unwrap_or(saga))));
+            }
+            changed => FoundSaga::from_change(changed?)?,
+        };
 
         found.wait_for_abort(hub, WITHDRAWAL_TIMEOUT).await;
         if !found.saga.is_rolling_back() {

@@ -46,6 +46,10 @@ pub(super) struct SagaView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::SagaStuckReason>)]
     stuck_reason: Option<&'static str>,
+    /// Whether it was open during a restore. Only an operator can then abort it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    was_restored: bool,
     /// What it waits for, until it has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) waiting_for: Option<WaitingFor>,
@@ -323,6 +327,7 @@ impl<'a> SagaView<'a> {
             step: current.map(|step| step.name.as_str()),
             cause: saga.cause.map(Cause::as_str),
             stuck_reason: saga.stuck_reason().map(StuckReason::as_str),
+            was_restored: saga.was_restored,
             waiting_for: current.map(|step| waiting_for(saga, step, state, now)),
             abortable: current.is_some()
                 && (saga.is_before_pivot() || saga.may_withdraw_pivot(state.formats))
@@ -469,7 +474,8 @@ fn waiting_for(saga: &Saga, step: &Step, state: &State, now: Timestamp) -> Waiti
         return WaitingFor::new("operator", explanation).action(command::sagas_retry(saga.id));
     }
     if state.restore_hold.is_none() && state.transactions_paused() {
-        return WaitingFor::new("transactions_resume", "transactions and sagas are paused")
+        let abort = if saga.is_abort_pending { ", and so is the decision about its abort" } else { "" };
+        return WaitingFor::new("transactions_resume", format!("transactions and sagas are paused{abort}"))
             .action(command::transactions_resume());
     }
     let (name, service) = (&step.name, &step.target);

@@ -2161,6 +2161,7 @@ class SagaEnd(TypedDict):
     rejection: Any
     replies: dict[str, Any]
     saga_id: str
+    signals: NotRequired[dict[str, Any]]
     status: SagaStatus | str
 
 
@@ -2276,6 +2277,7 @@ class SagaView(TypedDict):
     steps: list[SagaStepView]
     stuck_reason: NotRequired[SagaStuckReason | str | None]
     waiting_for: NotRequired[WaitingFor | None]
+    was_restored: NotRequired[bool]
 
 
 class ScheduleInput(TypedDict):

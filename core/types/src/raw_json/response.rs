@@ -26,7 +26,7 @@ fn is_users_json(parent: &str, name: &str) -> bool {
         (parent, name),
         (_, "content" | "metadata")
             | ("reply", "body")
-            | ("messages", "reply")
+            | ("messages" | "steps", "reply")
             | ("saga", "replies" | "signals")
             | ("signal", "value")
     )
