@@ -30,6 +30,7 @@ fn a_signal_that_was_acknowledged_survives_the_death_of_all_nodes() -> anyhow::R
     scenario::run_concurrently("waits-kill-all", async |dir| {
         run(Cluster::start(dir, 3, &[]).await?, async |cluster, shop| {
             let saga = shop.start("order", LONG_WAIT).await?;
+            shop.await_wait(&saga, "pay").await?;
             shop.signal("order", "pay").await?;
 
             cluster.kill_all().await?;
