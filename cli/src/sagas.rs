@@ -157,8 +157,8 @@ enum Command {
         /// Only those that wait for a signal, or did when a restore stopped them.
         #[arg(long)]
         waiting: bool,
-        /// Only those that a token with this subject has started. With it, an idempotency key is found without a
-        /// search.
+        /// Only those that a token with this subject has started. With it, an idempotency key is found
+        /// without a search.
         #[arg(long, value_name = "SUBJECT")]
         owner: Option<String>,
         #[command(flatten)]
@@ -238,7 +238,8 @@ enum Command {
         #[arg(long)]
         step: Option<StepName>,
     },
-    /// Erase the key, contents, replies and signals of a saga that has ended, and of its messages. This cannot be undone.
+    /// Erase the key, contents, replies and signals of a saga that has ended, and of its messages. This
+    /// cannot be undone.
     Erase {
         #[command(flatten)]
         saga: SagaArg,

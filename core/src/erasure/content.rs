@@ -62,7 +62,8 @@ impl Template {
 }
 
 impl Saga {
-    /// Removes the contents and metadata of all steps, their replies and signals, and its key. It must have ended.
+    /// Removes the contents and metadata of all steps, their replies and signals, and its key. It must have
+    /// ended.
     pub fn erase(&mut self, at: Timestamp) {
         self.erased_at.get_or_insert(at);
 

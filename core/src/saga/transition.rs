@@ -1,4 +1,5 @@
-//! The state machine of a saga: which move follows a report, a signal, a timeout, an abort, or an operator's decision.
+//! The state machine of a saga: which move follows a report, a signal, a timeout, an abort, or an operator's
+//! decision.
 
 use std::sync::Arc;
 use std::time::Duration;

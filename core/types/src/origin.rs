@@ -63,7 +63,8 @@ pub struct SagaContext {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]
     pub signals: Option<Box<RawValue>>,
-    /// Whether this step waits for a signal. Its compensation must then keep a late signal from taking effect.
+    /// Whether this step waits for a signal. Its compensation must then keep a late signal from taking
+    /// effect.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub waits: bool,

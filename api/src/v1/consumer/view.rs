@@ -24,8 +24,8 @@ pub(super) struct LeaseView {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub(super) lease_until: Option<Timestamp>,
-    /// After an extension: the message's saga waits only for this attempt to end, and then compensates for this
-    /// cause. Stop the work if you can, and ack or nack the message.
+    /// After an extension: the message's saga waits only for this attempt to end, and then compensates for
+    /// this cause. Stop the work if you can, and ack or nack the message.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::SagaCause>)]
     pub(super) saga_cause: Option<&'static str>,

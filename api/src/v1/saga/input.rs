@@ -33,8 +33,8 @@ pub(super) struct SagaInput<'a> {
     /// The sender of its messages: the token's own service, which is also the default.
     #[schema(value_type = Option<String>, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
     sender_service: Option<ServiceName>,
-    /// Its name among the sagas of its sender, such as `order-7`. A key starts another saga only after its last
-    /// one was compensated.
+    /// Its name among the sagas of its sender, such as `order-7`. A key starts another saga only after its
+    /// last one was compensated.
     #[schema(min_length = 1, max_length = 128)]
     key: Option<String>,
     /// The time for all actions before the pivot; default 300. After that, the saga compensates. Waits do not

@@ -18,8 +18,8 @@ use crate::v1::transaction_lookup::SCOPES;
 /// Show a saga
 ///
 /// For the caller that started it, for the managers of its sender and its participants, and with
-/// `cluster:admin`. A saga with a `key` is shown to any token of its sender. A saga can be read for at least 7
-/// days after its end.
+/// `cluster:admin`. A saga with a `key` is shown to any token of its sender. A saga can be read for at least
+/// 7 days after its end.
 #[utoipa::path(
     get,
     path = "/api/v1/sagas/{id}",

@@ -93,8 +93,8 @@ impl<'a> SagaSignalInput<'a> {
 /// Signal a step of a saga
 ///
 /// Lets a step that waits go on, or rejects it. A signal that comes early is kept. The first signal of a step
-/// wins: the same one again gets 200, and another gets 409. So does one that comes after the saga has begun to
-/// compensate. For the saga's sender, the step's target, their managers, and with `cluster:admin`.
+/// wins: the same one again gets 200, and another gets 409. So does one that comes after the saga has begun
+/// to compensate. For the saga's sender, the step's target, their managers, and with `cluster:admin`.
 #[utoipa::path(
     post,
     path = "/api/v1/sagas/{id}/signal",

@@ -163,8 +163,8 @@ pub(super) struct World {
 }
 
 impl World {
-    /// One step for each letter: `c` has a compensation, `w` also waits, `a` only waits, `p` is the pivot, and
-    /// `-` comes after it.
+    /// One step for each letter: `c` has a compensation, `w` also waits, `a` only waits, `p` is the pivot,
+    /// and `-` comes after it.
     pub(super) fn new(shape: &str, retention: Duration, faults: u8, bug: Bug) -> Self {
         let template = Template::new("a".parse().unwrap(), "b".parse().unwrap(), "t", "1");
         let waits = |letter| matches!(letter, 'w' | 'a');
