@@ -178,6 +178,33 @@ def test_a_row_for_an_unknown_saga_or_step_stays_refused_and_blocks_nothing(
     assert ignored(relay) == {}
 
 
+def test_a_row_for_an_unknown_step_blocks_nothing_even_if_it_has_waited_behind_another(
+    outbox: Outbox, relay: Relay, target: Hub
+) -> None:
+    outbox.insert('{"saga": {"steps": []}, "key": "order-7"}', signal("no", step="aprove"), start())
+    outbox.wait_for("refused", "blocked", "blocked")
+
+    outbox.execute("DELETE FROM hub_outgoing WHERE id = 1")
+
+    wait_for_sagas(target, "running")
+    outbox.wait_for("refused")
+
+
+def test_rows_that_a_relay_without_saga_keys_has_refused_go_out_in_their_order(
+    server: HubServer, outbox: Outbox, target: Hub
+) -> None:
+    # Such a relay sets no `blocked_key`, and the backoff of the abort may end first.
+    outbox.insert(start(), abort())
+    for row, year in [(1, 2999), (2, 2000)]:
+        outbox.execute(
+            f"UPDATE hub_outgoing SET status = 'refused', retry_at = '{year}-01-01 00:00:00' WHERE id = {row}"
+        )
+
+    with outbox.relay(server.env, sender=target.service):
+        wait_for_sagas(target, "compensated")
+        outbox.wait_for()
+
+
 @only_sqlite
 def test_a_repeated_abort_never_reaches_the_next_saga_of_its_key(
     outbox: Outbox, relay: Relay, target: Hub

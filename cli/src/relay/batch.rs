@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use hub_storage::outgoing::{BlockedRow, Charset, RefusedRow, RowChanges};
+use hub_storage::outgoing::{BlockedRow, Charset, RefusedRow, RowChanges, RowId};
 use message_hub_client::Problem;
 use serde_json::json;
 
@@ -162,7 +162,6 @@ impl Batch {
 
         for (ParsedRow { id: row, key, attempts, .. }, outcome) in self.entries.into_iter().zip(self.outcomes)
         {
-            let key = key.filter(|_| !matches!(outcome, SendOutcome::SetAside(_)));
             match (outcome, key) {
                 (SendOutcome::Accepted | SendOutcome::Ignored(_), _) => changes.accepted.push(row),
                 (SendOutcome::Expired, _) => changes.expired.push(row),
@@ -172,17 +171,12 @@ impl Batch {
                     }
                 }
                 (SendOutcome::Unsent, key) => is_head_refused.extend(key.map(|key| (key, false))),
-                (SendOutcome::Refused(refusal) | SendOutcome::SetAside(refusal), key) => {
-                    let Refusal { reason, is_retried } = refusal;
+                (SendOutcome::Refused(refusal), key) => {
                     is_head_refused.extend(key.clone().map(|key| (key, true)));
-                    let backoff_seconds = is_retried.then(|| backoff_seconds(row.id, attempts));
-                    changes.refused.push(RefusedRow {
-                        row,
-                        blocked_key: key,
-                        reason: charset.escape(&reason),
-                        attempts: attempts + 1,
-                        backoff_seconds,
-                    });
+                    changes.refused.push(refused_row(row, attempts, &refusal, key, charset));
+                }
+                (SendOutcome::SetAside(refusal), _) => {
+                    changes.refused.push(refused_row(row, attempts, &refusal, Some(String::new()), charset));
                 }
             }
         }
@@ -215,6 +209,23 @@ impl Batch {
     }
 }
 
+/// `attempts` are the earlier ones.
+fn refused_row(
+    row: RowId,
+    attempts: u32,
+    refusal: &Refusal,
+    blocked_key: Option<String>,
+    charset: Charset,
+) -> RefusedRow {
+    RefusedRow {
+        backoff_seconds: refusal.is_retried.then(|| backoff_seconds(row.id, attempts)),
+        row,
+        blocked_key,
+        reason: charset.escape(&refusal.reason),
+        attempts: attempts + 1,
+    }
+}
+
 /// Whether the message is valid, but has expired. The hub says so only if it has not accepted it earlier.
 fn is_expired(problem: &Problem) -> bool {
     matches!(&problem.errors[..], [field] if field.pointer == "/expires_at" && field.detail == "is already in the past")
@@ -238,7 +249,7 @@ fn backoff_seconds(id: i64, attempts: u32) -> f64 {
 mod tests {
     use hub_core::error::code;
     use hub_core::message::MessageContext;
-    use hub_storage::outgoing::{Row, RowId};
+    use hub_storage::outgoing::Row;
     use proptest::prelude::*;
 
     use super::*;
@@ -345,7 +356,7 @@ mod tests {
             .refused
             .iter()
             .map(|row| (row.row.id, row.blocked_key.as_deref(), row.backoff_seconds.is_some()));
-        assert_eq!(refused.collect::<Vec<_>>(), [(0, Some("saga:a"), true), (2, None, false)]);
+        assert_eq!(refused.collect::<Vec<_>>(), [(0, Some("saga:a"), true), (2, Some(""), false)]);
         assert_eq!((changes.blocked[0].row.id, changes.accepted[0].id), (1, 3));
     }
 

@@ -101,6 +101,9 @@ impl Relay {
         let interval = if is_idle { IDLE_SUMMARY_INTERVAL } else { SUMMARY_INTERVAL };
         if open.summarized_at.is_none_or(|at| now >= at + interval) {
             open.summary = timeout(DATABASE_TIMEOUT, open.table.summarize()).await??;
+            if open.summarized_at.is_none() && open.summary.refused_rows > 0 {
+                timeout(DATABASE_TIMEOUT, open.table.requeue_unordered_saga_rows()).await??;
+            }
             open.summarized_at = Some(now);
             self.monitor.record_summary(open.summary.clone());
         }

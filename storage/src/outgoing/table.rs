@@ -78,7 +78,8 @@ pub struct RefusedRow {
     /// Which one it is.
     #[serde(flatten)]
     pub row: RowId,
-    /// The key that it blocks.
+    /// The key that it blocks. With `None`, it keeps the one that it has had, and with an empty one, it
+    /// releases that.
     pub blocked_key: Option<String>,
     /// Why it was refused.
     pub reason: String,
@@ -160,6 +161,22 @@ impl Table {
             oldest_seconds: age.unwrap_or_default().max(0.0),
             ..table
         })
+    }
+
+    /// Makes the rows pending again that a relay of version 0.5 has refused without knowing their saga's key.
+    /// Each has a backoff of its own, so they would lose their order. A message that only mentions a key is
+    /// retried early, which does no harm.
+    pub async fn requeue_unordered_saga_rows(&mut self) -> Result<(), Error> {
+        let skip_locked = self.connection.dialect().skip_locked;
+        let sql = format!(
+            "UPDATE hub_outgoing SET status = 'pending' WHERE id IN (SELECT id FROM hub_outgoing \
+             WHERE status = 'refused' AND retry_at IS NOT NULL AND blocked_key IS NULL \
+                AND CAST(message AS TEXT) LIKE '%\"saga%' AND CAST(message AS TEXT) LIKE '%\"key\"%' {skip_locked})"
+        );
+
+        self.connection.begin().await?;
+        self.connection.fetch::<()>(sql, None).await?;
+        self.connection.commit().await
     }
 
     /// What the relay may write into the table.
@@ -276,7 +293,7 @@ impl Table {
             let sql = format!(
                 "UPDATE hub_outgoing AS o SET status = 'refused', attempts = CAST(value ->> 'attempts' AS INTEGER), \
                     last_error = value ->> 'reason', retry_at = {backoff_end}, \
-                    blocked_key = coalesce(value ->> 'blocked_key', blocked_key) \
+                    blocked_key = nullif(coalesce(value ->> 'blocked_key', blocked_key), '') \
                  FROM {items} WHERE {is_item}"
             );
             self.connection.fetch::<()>(sql, Some(&json!(changes.refused).to_string())).await?;
