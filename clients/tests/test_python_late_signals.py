@@ -369,6 +369,20 @@ def test_only_the_handled_compensation_of_a_step_that_waits_is_recorded(orm):
 
 
 @only(Driver)
+def test_a_plain_action_is_rejected_after_its_compensation(orm):
+    receiver, charges = Receiver(database=orm.database), []
+    receiver.on("charge")(charges.append)
+    receiver.on("refund")(lambda message: None)
+
+    deliver(receiver, "charge", None, saga=ACTION)
+    deliver(receiver, "refund", None, saga=COMPENSATION)
+
+    with pytest.raises(Reject, match="compensated already"):
+        deliver(receiver, "charge", None, saga=ACTION)
+    assert len(charges) == 1
+
+
+@only(Driver)
 def test_once_inside_a_plain_handler_still_compensates_exactly_once(orm):
     seen = []
     refund = orm.database.once(lambda message, _: seen.append(message.saga.replies))

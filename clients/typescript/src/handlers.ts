@@ -7,7 +7,7 @@ import type { Inbox } from "./inbox.js";
 import type { Handler, Message } from "./message.js";
 import { onceDatabases } from "./once.js";
 import { awaitResult, classify, encodeReply, warnOfLongSagaReply, type Outcome } from "./outcome.js";
-import { recordCompensation } from "./saga-steps.js";
+import { recordCompensation, refuseIfCompensated } from "./saga-steps.js";
 import { traceProcess } from "./tracing.js";
 import { reportUnreadable } from "./unreadable.js";
 import { warnOnce } from "./warnings.js";
@@ -78,11 +78,13 @@ export class Handlers {
     const recalled = await this.inbox.get(message.id);
     if (recalled) return recalled;
 
-    // `once` records a compensation in the handler's own transaction.
-    if (message.saga?.waits && message.saga.phase === "compensation" && !onceDatabases.has(handler)) {
+    // `once` reads and writes the step's record in the handler's own transaction.
+    const saga = message.saga?.waits && !onceDatabases.has(handler) ? message.saga : undefined;
+    if (saga?.phase === "action") {
+      for (const database of this.#databases) await refuseIfCompensated(database, saga);
+    } else if (saga) {
       if (this.#databases.size === 0) warnOnce(attempt.logger, NO_DATABASE);
-      for (const database of this.#databases)
-        await recordCompensation(database, message.saga, attempt.logger);
+      for (const database of this.#databases) await recordCompensation(database, saga, attempt.logger);
     }
 
     attempt.signal.throwIfAborted();

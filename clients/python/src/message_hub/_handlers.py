@@ -19,7 +19,7 @@ from ._inbox import Inbox
 from ._message import Message, Retry
 from ._outcome import encode_reply, warn_of_long_saga_reply
 from ._runtime import PerProcess, background_loop, in_thread, run_in_loop, submit
-from ._saga_steps import record_compensation
+from ._saga_steps import record_compensation, refuse_if_compensated
 from ._signatures import check_handler
 from ._tracing import consumer_span
 from ._unreadable import report_unreadable
@@ -149,10 +149,14 @@ class Handlers:
     def _records_before(
         self, route: _Route, message: Message
     ) -> list[tuple[Database[Any], Callable[[], None]]]:
-        """What each database must commit before the handler runs. `once` does it in its own transaction."""
+        """What each database checks or commits before the handler. `once` does it in its own transaction."""
         saga = message.saga
-        if not (route.is_plain and saga and saga.waits and saga.phase == "compensation"):
+        if not (route.is_plain and saga and saga.waits):
             return []
+        if saga.phase == "action":
+            return [
+                (database, partial(refuse_if_compensated, database, saga)) for database in self._databases
+            ]
 
         if not self._databases:
             warn_once(

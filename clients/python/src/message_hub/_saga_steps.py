@@ -28,6 +28,7 @@ _LOCK = (
     " DO UPDATE SET updated_at = CURRENT_TIMESTAMP RETURNING state, reply"
 )
 _UPDATE = "UPDATE hub_saga_step SET state = ?, reply = ? WHERE saga_id = ? AND step = ?"
+_COMPENSATED = "the step is compensated already"
 _UNDEFINED_TABLE = "42P01"
 # Precedes the reply of a step that is `compensated` before its handler has run. Both SDKs read it.
 _STILL_TO_UNDO = "undo:"
@@ -81,7 +82,7 @@ def run_step(
         return None
     if state == "done":
         return loads(reply)
-    return Reject(reply if state == "refused" else "the step is compensated already")
+    return Reject(reply if state == "refused" else _COMPENSATED)
 
 
 def record_signal(execute: Execute, saga_id: str, step: str) -> bool:
@@ -122,6 +123,20 @@ def record_compensation(database: "Database[Any]", saga: SagaContext) -> None:
             "there is no table hub_saga_step, so `outgoing(...).signal_saga` cannot learn that a step was"
             " compensated: create the SDK's tables"
         )
+
+
+def refuse_if_compensated(database: "Database[Any]", saga: SagaContext) -> None:
+    """For an action without `once`. After a restore, the hub repeats actions to find the undone ones."""
+    sql = "SELECT 1 FROM hub_saga_step WHERE saga_id = ? AND step = ? AND state = 'compensated'"
+    try:
+        is_compensated = bool(database._execute(sql, saga.id, saga.step))
+    except Exception as error:
+        if _is_missing_table(error):
+            return
+        raise
+
+    if is_compensated:
+        raise Reject(_COMPENSATED)
 
 
 def _is_missing_table(error: BaseException | None) -> bool:

@@ -236,6 +236,17 @@ test("without once, the compensation of a step that does not wait leaves no reco
   assert.deepEqual(await states(), []);
 });
 
+test("without once, an action is rejected after its compensation", async () => {
+  let charges = 0;
+  const receiver = new Receiver({ database }).on("charge", () => void charges++).on("refund", () => {});
+
+  await act(receiver);
+  await undo(receiver);
+
+  await assert.rejects(act(receiver), /compensated already/);
+  assert.equal(charges, 1);
+});
+
 test("a once inside another function still compensates once, with the action's reply", async () => {
   const refunded = [];
   let isDown = true;
