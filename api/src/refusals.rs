@@ -24,6 +24,10 @@ const WORK_CALLS: &[(Method, &str)] = &[
     (Method::POST, "/api/v1/messages/{id}/release"),
     (Method::POST, "/api/v1/relay-reports"),
     (Method::POST, "/api/v1/sagas"),
+    (Method::POST, "/api/v1/sagas/abort"),
+    (Method::POST, "/api/v1/sagas/signal"),
+    (Method::POST, "/api/v1/sagas/{id}/abort"),
+    (Method::POST, "/api/v1/sagas/{id}/signal"),
     (Method::PUT, "/api/v1/schedules/{name}"),
     (Method::POST, "/api/v1/services/register"),
     (Method::GET, "/api/v1/services/{name}/check-backs"),
@@ -53,6 +57,10 @@ const EXPECTED_OUTCOMES: &[Code] = &[
     code::TRANSACTION_VERSION,
     code::ROLLED_BACK,
     code::COMMITTED,
+    code::SAGA_CONFLICT,
+    code::SAGA_KEY_HELD,
+    code::SIGNAL_LATE,
+    code::SIGNAL_CONFLICT,
 ];
 
 /// Counts the refusals of a request to `route`.

@@ -58,6 +58,13 @@ async fn fill_path(harness: &Harness, path: &str) -> String {
         harness.call(Call::post("/api/v1/services/printer/receive").admin()).await.expect(200);
         path = path.replace("{id}", sent["id"].as_str().unwrap());
     }
+    if path.contains("/sagas/")
+        && ["/signal", "/expire", "/sagas/abort"].iter().any(|end| path.ends_with(end))
+    {
+        let steps = ["approve", "pay"].map(|name| json!({"name": name, "wait": {"timeout_seconds": 60}}));
+        let start = Call::post("/api/v1/sagas").admin().json(&json!({"key": "order-7", "steps": steps}));
+        path = path.replace("{id}", harness.call(start).await.expect(202).json()["id"].as_str().unwrap());
+    }
     if path.contains("/sagas/{id}") {
         path = path.replace("{id}", &crate::sagas::stuck_at_pivot(harness).await.to_string());
     }
