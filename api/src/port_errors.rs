@@ -238,9 +238,12 @@ impl From<saga::Refused> for Problem {
             R::Missing => problem(code::NO_SAGA),
             R::TooMany => problem(code::TOO_MANY_SAGAS).retry_after(RETRY_AFTER),
             R::KeyReused => problem(code::KEY_REUSED),
-            R::PastPivot | R::NotStuck { .. } | R::OtherMove | R::NotPivot | R::NotWaiting => {
-                problem(code::SAGA_CONFLICT)
-            }
+            R::PastPivot
+            | R::NotStuck { .. }
+            | R::OtherMove
+            | R::NotPivot
+            | R::NotWaiting
+            | R::AbortPending => problem(code::SAGA_CONFLICT),
             R::KeyHeld { holder, status, is_rolling_back: false } => {
                 problem(code::SAGA_KEY_HELD).saga(holder, status)
             }

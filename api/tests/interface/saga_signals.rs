@@ -308,6 +308,37 @@ async fn an_abort_at_the_pivot_responds_with_what_the_leader_has_found() {
 }
 
 #[tokio::test]
+async fn after_a_restore_the_senders_abort_is_stored_for_an_operator_and_no_retry_passes_it() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let id = waiting(&harness).await;
+    let as_operator =
+        async |action| harness.call(Call::post(&format!("/api/v1/sagas/{id}/{action}")).admin()).await;
+    harness.apply(Command::Saga(SagaCommand::MarkRestored));
+
+    assert_eq!(abort_by_key(&harness, "cancel").await.expect(202).json()["status"], "stuck");
+
+    assert_eq!(harness.read("/api/v1/sagas?waiting=true").await["items"], json!([]));
+    as_operator("retry").await.rejected(code::SAGA_CONFLICT);
+    assert_eq!(as_operator("abort").await.expect(200).json()["status"], "compensated");
+}
+
+#[tokio::test]
+async fn a_held_key_and_a_late_signal_are_not_reported_as_refused_work() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let id = waiting(&harness).await;
+    let signal = |step| post(&format!("/{id}/signal"), json!({"step": step}));
+    let has_refusals = async || harness.read("/api/v1/overview").await.to_string().contains("HUB-");
+
+    as_shop(&harness, post("", checkout())).await.rejected(code::SAGA_KEY_HELD);
+    abort_by_key(&harness, "cancel").await.expect(200);
+    as_shop(&harness, signal("pay")).await.rejected(code::SIGNAL_LATE);
+    assert!(!has_refusals().await);
+
+    as_shop(&harness, signal("typo")).await.expect(422);
+    assert!(has_refusals().await);
+}
+
+#[tokio::test]
 async fn a_stuck_saga_is_in_the_overview_of_its_own_managers_only() {
     let harness = Harness::with_all_modes(|_| {}).await;
     let id = at_pivot(&harness).await;

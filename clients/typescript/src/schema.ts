@@ -3594,7 +3594,7 @@ export interface components {
       /** @description Why it is stuck. */
       stuck_reason?: (string | null) & (components["schemas"]["SagaStuckReason"] | unknown);
       waiting_for?: components["schemas"]["WaitingFor"] | null;
-      /** @description Whether it was open during a restore. Only an operator can then abort it. */
+      /** @description Whether it was open during a restore. An abort then needs an operator. */
       was_restored?: boolean;
     };
     /** @description The wait of a step for its signal. */

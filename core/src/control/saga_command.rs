@@ -91,6 +91,11 @@ pub enum SagaCommand {
         /// No effect unless this is its current message.
         message: MessageId,
     },
+    /// See [`Saga::request_abort`](crate::saga::Saga::request_abort).
+    RequestAbort {
+        /// The saga.
+        id: SagaId,
+    },
 }
 
 impl SagaCommand {
@@ -110,7 +115,8 @@ impl SagaCommand {
             Self::Signal { .. }
             | Self::TimeOutWaits { .. }
             | Self::ExpireWait { .. }
-            | Self::RefuseAbort { .. } => Formats::V0_6,
+            | Self::RefuseAbort { .. }
+            | Self::RequestAbort { .. } => Formats::V0_6,
             Self::Erase { .. } => Formats::V0_4,
             Self::Advance { .. }
             | Self::Abort { .. }

@@ -90,6 +90,7 @@ pub(super) fn apply(state: &mut State, command: &SagaCommand) -> Result<CachedRe
             Ok(CachedReply::Changed(refused.is_ok().into()))
         }
         SagaCommand::Abort { id } => update(state, *id, |saga| saga.abort_under(formats, now)),
+        SagaCommand::RequestAbort { id } => update(state, *id, |saga| saga.request_abort(now)),
         SagaCommand::Retry { id, message } => update(state, *id, |saga| saga.retry(*message, now)),
         SagaCommand::Resolve { id, message, resolution } => {
             check_note(&resolution.note)?;

@@ -220,7 +220,8 @@ pub struct Saga {
     pub progress: Progress,
     /// Why it compensates. An abort sets this while the current action is still open.
     pub cause: Option<Cause>,
-    /// Whether an abort has reached it at its pivot, and the leader has yet to find out if that is too late.
+    /// Whether it has got an abort that may be too late. At the pivot, the leader finds that out, and after a
+    /// restore, an operator.
     pub is_abort_pending: bool,
     /// The signals for its steps, in the order of their arrival.
     pub signals: Vec<Signal>,

@@ -95,10 +95,12 @@ impl Saga {
         self.is_active() && self.current.wait.is_some()
     }
 
-    /// Whether it waits for a signal, or did when a restore stopped it.
+    /// Whether it waits for a signal, or did when a restore stopped it and may still go on.
     #[must_use]
     pub fn has_open_wait(&self) -> bool {
-        self.ended_at().is_none() && self.current.wait.is_some_and(|wait| !wait.has_timed_out)
+        self.ended_at().is_none()
+            && !self.is_abort_pending
+            && self.current.wait.is_some_and(|wait| !wait.has_timed_out)
     }
 
     /// When its wait times out; `None` unless it [is waiting](Self::is_waiting).

@@ -48,7 +48,10 @@ pub enum Refused {
     )]
     NotPivot,
     /// Another saga of the sender has the key, and is not compensated.
-    #[error("the saga {holder} has this key, and is {}", status.as_str())]
+    #[error(
+        "the saga {holder} has this key, and {}",
+        if *is_rolling_back { "has not compensated yet".to_owned() } else { format!("is {}", status.as_str()) }
+    )]
     KeyHeld {
         /// That saga.
         holder: SagaId,
@@ -72,6 +75,9 @@ pub enum Refused {
         /// The saga's state.
         status: Status,
     },
+    /// A retry could complete a saga that its sender has cancelled.
+    #[error("a caller has asked to abort the saga: abort it, or resolve it if its pivot has happened")]
+    AbortPending,
 }
 
 impl Refused {
@@ -215,6 +221,7 @@ impl Saga {
             return Err(Refused::PastPivot);
         }
         self.cause.get_or_insert(Cause::Aborted);
+        self.is_abort_pending = false;
         if self.stuck_reason() == Some(StuckReason::Restored) {
             self.updated_at = now;
             self.compensate_before(self.definition.pivot());
@@ -242,10 +249,28 @@ impl Saga {
         Ok(())
     }
 
+    /// Stops a restored saga, and leaves its abort to an operator: the lost part may have passed the pivot.
+    /// Changes nothing if it compensates already.
+    ///
+    /// # Errors
+    /// It has reached its pivot, or is completed.
+    pub fn request_abort(&mut self, now: Timestamp) -> Result<(), Refused> {
+        if self.is_rolling_back() {
+            return Ok(());
+        }
+        if self.progress == Progress::Completed || !self.is_before_pivot() {
+            return Err(Refused::PastPivot);
+        }
+
+        self.mark_restored(now);
+        self.is_abort_pending = true;
+        Ok(())
+    }
+
     /// Takes the leader's word that this message of the pivot cannot be withdrawn. Returns `false`, and
     /// changes nothing, if that is late or a repeat.
     pub fn refuse_abort(&mut self, message: MessageId) -> bool {
-        message == self.current.message && std::mem::take(&mut self.is_abort_pending)
+        self.is_active() && message == self.current.message && std::mem::take(&mut self.is_abort_pending)
     }
 
     /// Repeats the move of this message with a new message.
@@ -255,9 +280,12 @@ impl Saga {
     /// and a wait that still lacks one begins anew.
     ///
     /// # Errors
-    /// The saga is not stuck at this message.
+    /// The saga is not stuck at this message, or an abort of it is undecided.
     pub fn retry(&mut self, message: MessageId, now: Timestamp) -> Result<(), Refused> {
         self.require_stuck_at(message)?;
+        if self.is_abort_pending {
+            return Err(Refused::AbortPending);
+        }
         self.updated_at = now;
         let step = if self.is_before_pivot() { 0 } else { self.current.step };
         self.begin_move(step, self.current.phase);
@@ -284,6 +312,7 @@ impl Saga {
             return Err(Refused::NotPivot);
         }
         self.current.resolution = Some(resolution);
+        self.is_abort_pending = false;
         self.updated_at = now;
         if is_done {
             self.on_done();
@@ -296,7 +325,6 @@ impl Saga {
     /// Stops an open saga after a restore or a recovery, until an operator has checked it.
     pub const fn mark_restored(&mut self, now: Timestamp) {
         self.was_restored = true;
-        self.is_abort_pending = false;
         self.updated_at = now;
         self.set_stuck(StuckReason::Restored);
     }

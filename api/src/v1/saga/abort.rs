@@ -35,7 +35,8 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(3);
 ///
 /// The saga cancels its current action or ends its wait, and compensates. If that action is the last one and
 /// succeeds first, the saga completes. Refused once the pivot has had an attempt. A repeat changes nothing.
-/// After a restore, it needs `cluster:admin`.
+/// After a restore, it needs `cluster:admin`. Any other caller then only stops a saga with a key or a wait,
+/// and an operator decides.
 #[utoipa::path(
     post,
     path = "/api/v1/sagas/{id}/abort",
@@ -44,7 +45,7 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(3);
     params(("id" = String, Path, description = "The saga's id.", format = "uuid"), ReasonHeader, IdempotencyKeyHeader),
     responses(
         (status = 200, description = "The saga as it is now.", body = SagaView),
-        (status = 202, description = "The saga is at its pivot. The abort is stored, and takes effect unless the pivot has had an attempt, which the hub could not find out in time.", body = SagaView),
+        (status = 202, description = "The abort is stored, and takes effect unless the pivot has had an attempt. The hub could not find that out in time, or after a restore leaves it to an operator.", body = SagaView),
     ),
 )]
 pub(super) async fn abort(
@@ -107,16 +108,25 @@ async fn abort_found(hub: &Hub, change: &ChangeRequest, found: FoundSaga) -> Res
     if saga.ended_at().is_some() {
         return found.respond(hub, &change.caller, StatusCode::OK).await;
     }
-    if saga.was_restored {
+
+    // The lost part may have passed the pivot. A saga that can wait for days still has to take a
+    // cancellation, so that is stored for an operator.
+    let is_request = saga.was_restored && !change.caller.0.has_scope(Scope::ClusterAdmin);
+    if is_request && saga.definition.key.is_none() && !saga.definition.has_waits() {
         change.caller.require(Scope::ClusterAdmin)?;
     }
 
     let work = async {
-        if saga.stuck_reason() == Some(StuckReason::Restored) {
+        if saga.stuck_reason() == Some(StuckReason::Restored) && !is_request {
             withdraw(hub, saga.current.message).await?;
         }
         change.set_resource(saga.id);
-        let command = Command::Saga(SagaCommand::Abort { id: saga.id });
+        let id = saga.id;
+        let command = Command::Saga(if is_request {
+            SagaCommand::RequestAbort { id }
+        } else {
+            SagaCommand::Abort { id }
+        });
         let mut found = match change.propose(hub, command, hub.deadline()).await {
             // It has gone on since it was read.
             Err(problem) if problem.code() == code::SAGA_CONFLICT => {

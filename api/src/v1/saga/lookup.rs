@@ -163,7 +163,7 @@ impl FoundSaga {
 
     /// Waits until the leader has decided about an abort at the pivot, or the time is over.
     pub(super) async fn wait_for_abort(&mut self, hub: &Hub, limit: Duration) {
-        if !self.saga.is_abort_pending {
+        if !self.saga.is_abort_pending || !self.saga.is_active() {
             return;
         }
         let is_decided = |state: &State| {

@@ -110,7 +110,7 @@ pub(super) async fn retry(
     let saga = FoundSaga::by_id(&hub, &change.caller, &id, Consistency::Linearizable).await?.saga;
     let work = async {
         let stuck = stuck_message(&saga);
-        if let Some(message) = stuck {
+        if let Some(message) = stuck.filter(|_| !saga.is_abort_pending) {
             withdraw(&hub, message).await?;
         }
         let message = stuck.unwrap_or(NO_MESSAGE);

@@ -46,7 +46,7 @@ pub(super) struct SagaView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::SagaStuckReason>)]
     stuck_reason: Option<&'static str>,
-    /// Whether it was open during a restore. Only an operator can then abort it.
+    /// Whether it was open during a restore. An abort then needs an operator.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     was_restored: bool,
@@ -448,6 +448,9 @@ pub(crate) fn explain_stuck(saga: &Saga) -> Option<String> {
             format!("{service} has not done the step \"{name}\" after the pivot{error}")
         }
         StuckReason::CompensationFailed => format!("{service} has not undone the step \"{name}\"{error}"),
+        StuckReason::Restored if saga.is_abort_pending => {
+            "a caller has asked to abort it, but a restore may have lost its later steps: abort it unless its pivot has happened".to_owned()
+        }
         StuckReason::Restored if saga.current.wait.is_some_and(|wait| wait.has_timed_out) => format!(
             "the wait of \"{name}\" has timed out after a restore, which may have lost its signal and the later steps: check its participants"
         ),
@@ -471,7 +474,9 @@ pub(crate) fn explain_interruption(saga: &Saga, now: Timestamp) -> Option<String
 
 fn waiting_for(saga: &Saga, step: &Step, state: &State, now: Timestamp) -> WaitingFor {
     if let Some(explanation) = explain_stuck(saga) {
-        return WaitingFor::new("operator", explanation).action(command::sagas_retry(saga.id));
+        let action =
+            if saga.is_abort_pending { command::sagas_abort(saga.id) } else { command::sagas_retry(saga.id) };
+        return WaitingFor::new("operator", explanation).action(action);
     }
     if state.restore_hold.is_none() && state.transactions_paused() {
         let abort = if saga.is_abort_pending { ", and so is the decision about its abort" } else { "" };

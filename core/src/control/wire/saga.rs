@@ -214,6 +214,7 @@ frozen!(enum SagaRefusedV1 of Refused {
     NotWaiting {},
     LateSignal { status: StatusV1 },
     OtherSignal { status: StatusV1 },
+    AbortPending {},
 });
 
 #[derive(Serialize, Deserialize)]
@@ -229,6 +230,7 @@ enum SagaCommandV1 {
     TimeOutWaits { ids: Vec<SagaId> },
     ExpireWait { id: SagaId, step: usize },
     RefuseAbort { id: SagaId, message: MessageId },
+    RequestAbort { id: SagaId },
 }
 
 impl From<SagaCommandV1> for SagaCommand {
@@ -251,6 +253,7 @@ impl From<SagaCommandV1> for SagaCommand {
             V1::TimeOutWaits { ids } => Self::TimeOutWaits { ids },
             V1::ExpireWait { id, step } => Self::ExpireWait { id, step },
             V1::RefuseAbort { id, message } => Self::RefuseAbort { id, message },
+            V1::RequestAbort { id } => Self::RequestAbort { id },
         }
     }
 }
@@ -283,6 +286,7 @@ pub(super) fn encode(command: &SagaCommand) -> Envelope {
         SagaCommand::TimeOutWaits { ids } => V1::TimeOutWaits { ids },
         SagaCommand::ExpireWait { id, step } => V1::ExpireWait { id, step },
         SagaCommand::RefuseAbort { id, message } => V1::RefuseAbort { id, message },
+        SagaCommand::RequestAbort { id } => V1::RequestAbort { id },
     };
     Envelope::required(KIND_SAGA, 1, &first)
 }

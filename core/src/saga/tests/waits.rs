@@ -232,3 +232,24 @@ fn an_erasure_removes_the_key_and_what_the_signals_say() {
     assert!(!format!("{saga:?}").contains("secret"), "{saga:?}");
     assert_eq!(saga.signal(value(0, r#""secret""#), START), Ok(()), "a repeat is still recognised");
 }
+
+#[test]
+fn a_requested_abort_stops_a_restored_saga_until_an_operator_aborts_or_resolves_it() {
+    let mut saga = after("wp", &[Delivered]);
+    saga.mark_restored(START);
+    saga.retry(saga.current.message, START).unwrap();
+    report(&mut saga, Delivered, START);
+
+    saga.request_abort(START).unwrap();
+    saga.signal(value(0, "1"), START).unwrap();
+
+    assert_eq!((position(&saga), saga.has_open_wait()), ("restored 0".to_owned(), false));
+    assert_eq!(saga.retry(saga.current.message, START), Err(Refused::AbortPending));
+
+    let mut resolved = saga.clone();
+    resolved.resolve(saga.current.message, resolution(true), START).unwrap();
+    assert_eq!((position(&resolved), resolved.is_rolling_back()), ("running 1".to_owned(), false));
+
+    saga.abort(START).unwrap();
+    assert_eq!((position(&saga), saga.is_abort_pending), ("compensating 0".to_owned(), false));
+}

@@ -41,9 +41,13 @@ impl SagaModel {
     /// Waits that time out, and are aborted, restored and retried.
     fn of_restores(bug: Bug) -> Self {
         let is_possible = |event: &Event| {
-            !event.is_fault() || matches!(event, Event::Tick | Event::Abort | Event::Backup | Event::Retry)
+            !event.is_fault()
+                || matches!(
+                    event,
+                    Event::Tick | Event::Abort | Event::RequestAbort | Event::Backup | Event::Retry
+                )
         };
-        Self { is_possible, ..Self::new(&["wp"], 4, bug) }
+        Self { is_possible, ..Self::new(&["wp"], 3, bug) }
     }
 
     fn assert_violates(self, property: &'static str) {

@@ -82,6 +82,8 @@ pub(super) enum Event {
     Crash,
     Tick,
     Abort,
+    /// The sender's abort of a restored saga. It does not know whether the pivot has happened.
+    RequestAbort,
     /// At any time, and any number of times.
     Signal {
         step: usize,
@@ -137,6 +139,7 @@ impl Event {
             Self::Crash
                 | Self::Tick
                 | Self::Abort
+                | Self::RequestAbort
                 | Self::Retry
                 | Self::Backup
                 | Self::Message(_, NoAnswer | Respond(_) | Cancel | GiveUp | Replay | Delete)
@@ -214,6 +217,7 @@ impl World {
         events.extend(self.backup.is_some().then_some(Event::Restore));
         if self.saga.ended_at().is_none() {
             events.extend([Event::Crash, Event::Abort, Event::Backup]);
+            events.extend((self.saga.was_restored && !self.waits.is_empty()).then_some(Event::RequestAbort));
         }
         if self.saga.stuck_reason().is_some() {
             events.extend([
@@ -285,6 +289,7 @@ impl World {
                 self.saga.cause = Some(Cause::Aborted)
             }
             Event::Abort => self.saga.abort_under(Formats::NEWEST, self.now).ok()?,
+            Event::RequestAbort => self.saga.request_abort(self.now).ok()?,
             Event::Signal { step, rejects } => self.signal(step, rejects)?,
             Event::TimeOut if self.bug == Bug::CompensatesRestoredWait && self.saga.was_restored => {
                 self.saga.abort(self.now).ok()?

@@ -506,7 +506,7 @@ fn commands_of_every_release_are_read() {
         .chain(setting_owners::commands());
     let all = all.chain(sagas::commands()).chain(schedules::commands()).chain(database::commands());
     let all = all.chain(access::commands()).chain([sagas::erasure(), sagas::start_with_end()]);
-    let all = all.chain(waiting_sagas::commands());
+    let all = all.chain(waiting_sagas::commands()).chain([waiting_sagas::abort_request()]);
     let all = all.chain([(
         "expedite_retries",
         Command::ExpediteRetries { service: name(), retries: RetryScope::All },

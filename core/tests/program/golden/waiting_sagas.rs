@@ -79,6 +79,10 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
     commands.map(|(name, command)| (name, Command::Saga(command))).into()
 }
 
+pub(super) fn abort_request() -> (&'static str, Command) {
+    ("saga_request_abort", Command::Saga(SagaCommand::RequestAbort { id: saga().id }))
+}
+
 pub(super) fn replies() -> Vec<(&'static str, Reply)> {
     let status = Status::Compensating;
     let key_held = Refused::KeyHeld { holder: saga().id, status, is_rolling_back: true };
