@@ -110,8 +110,8 @@ export async function recordCompensation(
 /** For an action without `once`. After a restore, the hub repeats actions to find those that are undone. */
 export async function refuseIfCompensated(database: Database<unknown>, saga: SagaContext): Promise<void> {
   const sql = "SELECT 1 FROM hub_saga_step WHERE saga_id = ? AND step = ? AND state = 'compensated'";
-  const find = (connection: unknown): Promise<unknown[]> =>
-    database.query<unknown[]>(connection, sql, [saga.id, saga.step]);
+  const find = (connection: unknown): Promise<object[]> =>
+    database.query<object[]>(connection, sql, [saga.id, saga.step]);
 
   const rows = await database.transaction(find, { within: null }).catch((error: unknown) => {
     if (!isMissingTable(error)) throw error;
