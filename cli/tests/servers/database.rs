@@ -228,12 +228,13 @@ async fn a_node_continues_with_another_database_only_if_an_operator_accepts_it()
     let url = now.url();
     let empty = start_expecting_error(folder.path(), &[("postgres.url", &url)]).await?;
     ensure!(empty.code == code::DATABASE_REPLACED, "{}", empty.render());
-    let id = now.sql("SELECT id FROM database_id").await?.trim().to_owned();
-    ensure!(empty.render().contains(&id), "{}", empty.render());
+    let tables = now.sql("SELECT count(*) FROM pg_tables WHERE schemaname = current_schema()").await?;
+    ensure!(tables == "0", "the refused start has left {tables} tables");
+    let (_, id) = empty.detail.rsplit_once("ACCEPT_DATABASE=").context("the error names no id")?;
 
     // Once it was accepted, it is the node's database.
     for settings in
-        [&[("postgres.url", url.as_str()), ("postgres.accept_database", &id)][..], &[("postgres.url", &url)]]
+        [&[("postgres.url", url.as_str()), ("postgres.accept_database", id)][..], &[("postgres.url", &url)]]
     {
         let mut node = TestNode::start(folder.path(), settings).await?;
         node.ready(&http).await?;

@@ -10,7 +10,7 @@ use hub_core::port::{Check, CheckStatus, Clock as _, MessageStore as _, StoreErr
 use hub_core::time::LeaderClock;
 use hub_node_workers::clock::HubClock;
 use hub_storage::ServerUrl;
-use hub_storage::postgres::{PreparedDatabase, Store, prepare};
+use hub_storage::postgres::{DatabaseIdentity, SetupError, Store, identify, prepare};
 use tokio::sync::watch;
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -85,17 +85,16 @@ impl DatabaseStatus {
     }
 }
 
-/// How this node knows the database that holds its messages.
-struct DatabaseBinding {
-    pin: DatabasePin,
-    /// Another database that the operator accepts.
-    accepted: Option<Uuid>,
+/// Why the database was not brought up to date.
+enum PrepareError {
+    /// It does not help to try again.
+    Permanent(CodedError),
+    Transient(SetupError),
 }
 
-impl DatabaseBinding {
-    /// Refuses a database that does not hold the messages of this node.
-    fn check(&self, found: &PreparedDatabase) -> Result<(), CodedError> {
-        self.pin.check(Uuid::from_u128(found.id), found.copy, self.accepted)
+impl From<SetupError> for PrepareError {
+    fn from(error: SetupError) -> Self {
+        if error.is_permanent() { Self::Permanent(coded_error(error)) } else { Self::Transient(error) }
     }
 }
 
@@ -103,7 +102,9 @@ impl DatabaseBinding {
 pub(crate) struct Database {
     clock: Arc<HubClock>,
     url: ServerUrl,
-    binding: DatabaseBinding,
+    pin: DatabasePin,
+    /// Another database that the operator accepts.
+    accepted: Option<Uuid>,
     /// The id of the database, for the other nodes.
     id: Arc<OnceLock<u128>>,
     /// The server's version, if it answered at the start.
@@ -128,16 +129,17 @@ impl Database {
         let mut database = Self {
             clock: Arc::clone(&context.clock),
             url: url_of(url),
-            binding: DatabaseBinding { pin: folder.database_pin(), accepted: settings.accept_database },
+            pin: folder.database_pin(),
+            accepted: settings.accept_database,
             id: Arc::clone(&context.database_id),
             version: None,
             is_new_cluster: false,
             status: watch::Sender::new(DatabaseStatus::Connecting("it was not asked yet".to_owned())),
         };
-        match prepare(database.url.clone(), database.clock.instant() + STARTUP_TIMEOUT).await {
-            Ok(prepared) => database.version = Some(database.accept(prepared)?),
-            Err(error) if error.is_permanent() => return Err(coded_error(error)),
-            Err(error) => {
+        match database.prepare(STARTUP_TIMEOUT).await {
+            Ok(version) => database.version = Some(version),
+            Err(PrepareError::Permanent(error)) => return Err(error),
+            Err(PrepareError::Transient(error)) => {
                 warn!(reason = %error, "waiting for the database; until it answers, this node is not ready");
                 database.set_status(DatabaseStatus::Connecting(error.to_string()));
             }
@@ -180,10 +182,19 @@ impl Database {
         }
     }
 
-    /// Marks a prepared database as available, if it holds the messages of this node. Returns the server's
-    /// version.
-    fn accept(&self, prepared: PreparedDatabase) -> Result<String, CodedError> {
-        self.binding.check(&prepared)?;
+    /// Brings the database up to date and marks it as available, if it holds the messages of this node.
+    /// Returns the server's version.
+    async fn prepare(&self, timeout: Duration) -> Result<String, PrepareError> {
+        let deadline = self.clock.instant() + timeout;
+
+        // A refused database must stay as it is, or a dump could not be restored into it.
+        let found = identify(self.url.clone(), deadline).await?;
+        self.pin.check(&found, self.accepted).map_err(PrepareError::Permanent)?;
+
+        let prepared = prepare(self.url.clone(), deadline).await?;
+        let found = DatabaseIdentity { id: Some(Uuid::from_u128(prepared.id)), copy: prepared.copy, ..found };
+        self.pin.bind(&found, self.accepted).map_err(PrepareError::Permanent)?;
+
         // The first id found is kept.
         let _first = self.id.set(prepared.id);
         info!(
@@ -230,10 +241,10 @@ impl Database {
 
     async fn wait_until_prepared(&self) -> Result<String, CodedError> {
         loop {
-            match prepare(self.url.clone(), self.clock.instant() + PREPARE_TIMEOUT).await {
-                Ok(prepared) => return self.accept(prepared),
-                Err(error) if error.is_permanent() => return Err(coded_error(error)),
-                Err(error) => {
+            match self.prepare(PREPARE_TIMEOUT).await {
+                Ok(version) => return Ok(version),
+                Err(PrepareError::Permanent(error)) => return Err(error),
+                Err(PrepareError::Transient(error)) => {
                     if self.set_status(DatabaseStatus::Connecting(error.to_string())) {
                         warn!(reason = %error, "still waiting for the database");
                     }

@@ -82,6 +82,6 @@ pub use position::{WalPosition, position};
 pub use probe::{Report, probe};
 pub use scratch::{ScratchDatabase, SnapshotGuard};
 pub use service::Service;
-pub use setup::{PreparedDatabase, SetupError, prepare};
+pub use setup::{DatabaseIdentity, PreparedDatabase, SetupError, identify, prepare};
 pub use store::Store;
 pub use transaction_projection::PgTransactionProjection;

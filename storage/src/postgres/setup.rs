@@ -34,6 +34,9 @@ pub(super) const PARTITION_RIGHTS_HINT: &str = "the user may not create upcoming
 
 pub(super) const ADVANCE_SEQUENCES: &str = include_str!("sql/advance_sequences.sql");
 
+const LOCATE: &str = "SELECT md5(concat_ws(' ', oid, datname, current_schema()))::uuid, to_regclass('database_id') IS NOT NULL, \
+     to_regclass('store_copy') IS NOT NULL FROM pg_database WHERE datname = current_database()";
+
 /// Why a database cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
@@ -127,6 +130,46 @@ pub struct PreparedDatabase {
     pub applied_migrations: usize,
     /// The embedded store that was copied into it by `store copy`, if any.
     pub copy: Option<Origin>,
+}
+
+/// What tells a database from others. It is known before the database has the hub's tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DatabaseIdentity {
+    /// Made with its tables, so an empty database has none. A restored copy has the same id.
+    pub id: Option<Uuid>,
+    /// A hash of its name, its OID and the schema for the tables.
+    pub location: Uuid,
+    /// The embedded store that was copied into it by `store copy`, if any.
+    pub copy: Option<Origin>,
+}
+
+/// Finds out which database this is. Changes nothing.
+///
+/// # Errors
+/// Those of [`prepare`] that need no write.
+pub async fn identify(url: impl Into<ServerUrl>, deadline: Instant) -> Result<DatabaseIdentity, SetupError> {
+    let connector = Connector::new(url)?;
+    let work = async |mut connection: PgConnection| {
+        check_pooler(&connector, &mut connection).await?;
+        // Refuses the tables of another program, which may have the names that are read below.
+        migrations::count_pending(&mut connection).await?;
+        check_no_unfinished_copy(&mut connection).await?;
+
+        let found = sqlx::query_as(LOCATE).fetch_one(&mut connection).await;
+        let (location, has_id, has_copies): (Uuid, bool, bool) = found.map_err(setup_error)?;
+
+        let mut identity = DatabaseIdentity { id: None, location, copy: None };
+        if has_id {
+            // The table has no row while `pg_restore` is at work.
+            let id = sqlx::query_scalar("SELECT id FROM database_id").fetch_optional(&mut connection);
+            identity.id = id.await.map_err(setup_error)?;
+        }
+        if has_copies {
+            identity.copy = copy_origin(&mut connection).await?;
+        }
+        Ok(identity)
+    };
+    with_connection(&connector, deadline, work).await
 }
 
 /// Connects, checks the server, applies missing migrations (one hub at a time, under an advisory lock) and
