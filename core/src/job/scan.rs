@@ -117,8 +117,8 @@ async fn read_ids(
     ids.truncate(limit);
 
     let (mut items, mut damaged) = (Vec::new(), Vec::new());
-    for id in &ids {
-        match store.get(*id, Consistency::Stale, deadline).await {
+    for (id, found) in ids.iter().zip(store.get_many(&ids, Consistency::Stale, deadline).await) {
+        match found {
             Err(StoreError::Corrupt(_)) => damaged.push(*id),
             record => items.extend(record?),
         }

@@ -33,11 +33,11 @@ impl HeldCopy {
 /// The backfills' part of the message store.
 #[async_trait]
 pub trait BackfillStore: Send + Sync + 'static {
-    /// Adds a subscriber to those that a publication was fanned out to, unless it is among them. Changes no
-    /// other message.
-    async fn record_copy(
+    /// Adds a subscriber to those that each publication was fanned out to, unless it is among them. Changes
+    /// no other message. After an error, it may be added to some.
+    async fn record_copies(
         &self,
-        publication: MessageId,
+        publications: &[MessageId],
         subscriber: &ServiceName,
         deadline: Instant,
     ) -> Result<(), StoreError>;

@@ -262,6 +262,21 @@ pub trait MessageStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<Option<Record>, StoreError>;
 
+    /// Like [`get`](Self::get) for each of these messages, in order. Each has a result of its own, so a
+    /// damaged one hides no other.
+    async fn get_many(
+        &self,
+        ids: &[MessageId],
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Vec<Result<Option<Record>, StoreError>> {
+        let mut records = Vec::new();
+        for id in ids {
+            records.push(self.get(*id, consistency, deadline).await);
+        }
+        records
+    }
+
     /// A page without attempts, of at most [`MAX_PAGE_BYTES`](crate::message::MAX_PAGE_BYTES); may lag behind
     /// writes.
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError>;
@@ -318,6 +333,20 @@ pub trait MessageStore: Send + Sync + 'static {
     /// Cancels a message that no node holds a claim on.
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError>;
 
+    /// Like [`cancel`](Self::cancel) for each of these messages. The results are in order, but the writes
+    /// need not be.
+    async fn cancel_many(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Vec<Result<CancelOutcome, StoreError>> {
+        let mut outcomes = Vec::new();
+        for id in ids {
+            outcomes.push(self.cancel(*id, deadline).await);
+        }
+        outcomes
+    }
+
     /// Like [`cancel`](Self::cancel), but a message that was ever claimed is a conflict. Needs
     /// [`Formats::V0_6`](crate::control::Formats::V0_6).
     async fn cancel_untried(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError>;
@@ -326,8 +355,36 @@ pub trait MessageStore: Send + Sync + 'static {
     /// ordering key, unless it blocks that key.
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError>;
 
+    /// Like [`replay`](Self::replay) for each of these messages. The results are in order, but the writes
+    /// need not be.
+    async fn replay_many(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Vec<Result<DeadLetterOutcome, StoreError>> {
+        let mut outcomes = Vec::new();
+        for id in ids {
+            outcomes.push(self.replay(*id, deadline).await);
+        }
+        outcomes
+    }
+
     /// Discards a dead letter.
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError>;
+
+    /// Like [`discard`](Self::discard) for each of these messages. The results are in order, but the writes
+    /// need not be.
+    async fn discard_many(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Vec<Result<DeadLetterOutcome, StoreError>> {
+        let mut outcomes = Vec::new();
+        for id in ids {
+            outcomes.push(self.discard(*id, deadline).await);
+        }
+        outcomes
+    }
 
     /// Does what [`Record::erase`] does, in one write, and removes the correlation ids. Returns the state of
     /// each message, in order; `None` if there is no such message.

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::control::{Marker, State};
-use hub_core::port::{ControlReader, ReadError, Replicator as _};
+use hub_core::port::{Check, CheckStatus, ControlReader, ReadError, Replicator as _};
 use hub_node_workers::control_port::log_disk_check;
 use hub_node_workers::drainable_queue::DrainableQueue;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
@@ -85,10 +85,12 @@ pub(crate) async fn open(
         None => Arc::clone(&store) as _,
     };
     let queue = Arc::new(DrainableQueue::new(queue, node, state));
+    let checked_store = Arc::clone(&store);
     let checks = move || {
+        let vacuum = vacuum_check(checked_store.old_snapshot_holder());
         let broker = publisher.as_ref().map(rabbitmq::readiness_check);
         let disk = log_disk_check(*headroom.borrow());
-        std::iter::once(database_check()).chain(broker).chain([disk]).collect()
+        [database_check(), vacuum].into_iter().chain(broker).chain([disk]).collect()
     };
     Ok(MessagePlane {
         transactions: Arc::clone(&store) as _,
@@ -104,6 +106,20 @@ pub(crate) async fn open(
         markers,
         checks: Arc::new(checks),
     })
+}
+
+fn vacuum_check(holder: Option<String>) -> Check {
+    let (status, detail) = match holder {
+        Some(holder) => (
+            CheckStatus::Degraded,
+            format!(
+                "{holder} holds an old snapshot in PostgreSQL, so the tables grow and some messages are up to five \
+                 seconds late; let a backup finish, and end anything that was forgotten"
+            ),
+        ),
+        None => (CheckStatus::Ok, "no old snapshot slows this node down".to_owned()),
+    };
+    Check { name: "vacuum", status, detail }
 }
 
 fn start_markers(

@@ -11,9 +11,9 @@ use super::{Store, held, row, settle};
 
 /// Does what [`add_subscriber`](hub_core::topic::add_subscriber) does, in one statement: two backfills may
 /// write the same row.
-pub(super) const RECORD_COPY: &str = "UPDATE attempts a \
+pub(super) const RECORD_COPIES: &str = "UPDATE attempts a \
      SET response = jsonb_insert(a.response::jsonb, '{subscribers,-1}', to_jsonb($2::text), true)::text \
-     WHERE a.id = $1 AND CASE WHEN a.outcome = 'delivered' AND a.node <> 0 AND a.instance IS NULL \
+     FROM unnest($1::uuid[]) AS u(id) WHERE a.id = ANY (ARRAY[u.id]) AND CASE WHEN a.outcome = 'delivered' AND a.node <> 0 AND a.instance IS NULL \
       THEN NOT (a.response::jsonb -> 'subscribers') @> to_jsonb($2::text) END";
 
 pub(super) const SELECT_COPIES: &str = "SELECT h.id, h.bytes FROM held h WHERE h.backfill_topic = $1 AND h.target = $2 ORDER BY h.place LIMIT $3";
@@ -23,14 +23,18 @@ const SELECT_SUBSCRIPTIONS: &str =
 
 #[async_trait]
 impl BackfillStore for Store {
-    async fn record_copy(
+    async fn record_copies(
         &self,
-        publication: MessageId,
+        publications: &[MessageId],
         subscriber: &ServiceName,
         deadline: Instant,
     ) -> Result<(), StoreError> {
-        let query = |_, _| sqlx::query(RECORD_COPY).bind(publication.0).bind(subscriber.as_str());
-        settle::execute_with_retry(self.inner(), "recording a copy", deadline, &mut false, query)
+        // Sorted, so that two backfills never deadlock.
+        let mut ids: Vec<_> = publications.iter().map(|id| id.0).collect();
+        ids.sort_unstable();
+
+        let query = |_, _| sqlx::query(RECORD_COPIES).bind(&ids).bind(subscriber.as_str());
+        settle::execute_with_retry(self.inner(), "recording copies", deadline, &mut false, query)
             .await
             .map(drop)
     }

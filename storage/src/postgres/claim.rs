@@ -11,24 +11,32 @@ use hub_core::port::{Claimed, FreeSlots, StoreError};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
+use uuid::Uuid;
 
 use super::error::{PgError, with_deadline};
+use super::floors::above_floor;
 use super::inner::Inner;
 use super::session::Isolation;
 use super::signals::UnusedClaim;
-use super::tables::messages;
+use super::tables::{PgQuery, messages};
 use super::{clock_offset, row, saga_fence};
 use crate::freeze::FreezeDetector;
 use crate::rabbitmq::RowClaimRequest;
 
-pub(super) static CLAIM: LazyLock<String> =
-    LazyLock::new(|| format!(include_str!("sql/claim.sql"), claimed_columns = claimed_columns()));
+pub(super) static CLAIM: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        include_str!("sql/claim.sql"),
+        claimed_columns = claimed_columns(),
+        above_floor = above_floor("$10", "w.target")
+    )
+});
 pub(super) static CLAIM_BY_ID: LazyLock<String> =
     LazyLock::new(|| format!(include_str!("sql/claim_by_id.sql"), claimed_columns = claimed_columns()));
 pub(super) const EXPIRE_LEASES: &str = include_str!("sql/expire_leases.sql");
 /// Returns a row for each target with waiting messages, and one without a target for the first end of a
 /// lease.
-pub(super) const DUE: &str = include_str!("sql/due.sql");
+pub(super) static DUE: LazyLock<String> =
+    LazyLock::new(|| format!(include_str!("sql/due.sql"), above_floor = above_floor("$2", "b.target")));
 
 /// The newest due message of a target that has not failed yet. Looks only at the due messages of each
 /// priority, because millions of others may be scheduled for later, or behind the head of an ordering key.
@@ -150,14 +158,17 @@ pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u6
     let rows = inner.work.write("ending leases", deadline, query).await;
     let rows = rows.inspect_err(|_| inner.lease_scanner.reset_interval())?;
     inner.shards.release(shard);
-    let mut expired = 0;
+
+    let mut expired = Vec::new();
     let mut database_now = 0;
     for row in &rows {
         database_now = row::get(row, "now")?;
-        expired += row::get::<Option<i64>>(row, "count")?.unwrap_or(0);
+        expired.extend(row::get::<Option<Uuid>>(row, "id")?.map(|_| row));
     }
-    inner.lease_scanner.finish_scan(database_now, expired < MAX_EXPIRED_PER_SCAN);
-    Ok(u64::try_from(expired).unwrap_or(0))
+    let count = i64::try_from(expired.len()).unwrap_or(i64::MAX);
+    inner.floors.lower_to_rows(expired)?;
+    inner.lease_scanner.finish_scan(database_now, count < MAX_EXPIRED_PER_SCAN);
+    Ok(count.cast_unsigned())
 }
 
 /// Consumers cannot extend their leases while the database or all nodes are away. A node does not know
@@ -221,7 +232,8 @@ pub(super) async fn claim(
         .bind(row::millis(AGING_INTERVAL))
         .bind(byte_limit(max_bytes))
         .bind(wants.iter().map(|want| byte_limit(want.max_bytes)).collect::<Vec<_>>())
-        .bind(byte_limit(FreeSlots::total_bytes(&wants)));
+        .bind(byte_limit(FreeSlots::total_bytes(&wants)))
+        .bind(inner.floors.to_json());
 
     let claimed = grant(inner, deadline, query, &leases).await?;
     inner.shards.release(shard);
@@ -335,14 +347,16 @@ pub(super) async fn due(
     Ok((scan.due.into_iter().collect(), scan.next))
 }
 
+fn due_query(inner: &Inner) -> PgQuery {
+    sqlx::query(DUE.as_str()).bind(inner.lease_scanner.floor()).bind(inner.floors.to_json())
+}
+
 /// Returns how long the first due message of each target has been waiting.
 pub(super) async fn queue_delays(
     inner: &Inner,
     deadline: Instant,
 ) -> Result<Vec<(ServiceName, Duration)>, PgError> {
-    let floor = inner.lease_scanner.floor();
-    let rows =
-        inner.reads.read("looking for the first waiting messages", deadline, || sqlx::query(DUE).bind(floor));
+    let rows = inner.reads.read("looking for the first waiting messages", deadline, || due_query(inner));
     let mut waits = Vec::new();
     for row in &rows.await? {
         let is_lease = row::get::<Option<&str>>(row, "target")?.is_none();
@@ -365,9 +379,8 @@ struct DueScan {
 }
 
 async fn scan_due(inner: &Inner, deadline: Instant) -> Result<DueScan, PgError> {
-    let floor = inner.lease_scanner.floor();
     let now = inner.ports.clock.now();
-    let rows = inner.work.read("looking for due messages", deadline, || sqlx::query(DUE).bind(floor)).await?;
+    let rows = inner.work.read("looking for due messages", deadline, || due_query(inner)).await?;
     let mut scan = DueScan::default();
     for row in &rows {
         let database_now = row::time(row, "now")?;

@@ -1,7 +1,7 @@
 //! The store as consumers use it. Their messages never pass through a broker.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use async_trait::async_trait;
@@ -14,6 +14,7 @@ use hub_core::port::{
 };
 
 use super::error::PgError;
+use super::floors::above_floor;
 use super::store::Store;
 use super::tables::array;
 use super::text::Charset;
@@ -24,11 +25,16 @@ pub(super) const ACK: &str = include_str!("sql/ack.sql");
 
 /// Messages of a target that have had more retries than they may. An expired lease leaves its message at the
 /// front of the queue, so this reads no further.
-pub(super) const EXHAUSTED: &str = "SELECT f.id FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL ( \
-      SELECT d.id, d.retry_count, d.error_message FROM deliveries d WHERE d.target = $1 AND d.priority = level.priority \
-      AND d.owner IS NULL AND d.due > '-infinity' AND d.due <= (SELECT hub_now()) ORDER BY d.due LIMIT 1000) AS f \
-     WHERE f.error_message = $2 \
-      AND f.retry_count > coalesce((SELECT m.max_retries FROM messages m WHERE m.id = ANY (ARRAY[f.id])), $3::int8) LIMIT $4";
+pub(super) static EXHAUSTED: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT f.id FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL ( \
+          SELECT d.id, d.retry_count, d.error_message FROM deliveries d WHERE d.target = $1 AND d.priority = level.priority \
+          AND d.owner IS NULL AND d.due > '-infinity' AND d.due <= (SELECT hub_now()) AND {} ORDER BY d.due LIMIT 1000) AS f \
+         WHERE f.error_message = $2 \
+          AND f.retry_count > coalesce((SELECT m.max_retries FROM messages m WHERE m.id = ANY (ARRAY[f.id])), $3::int8) LIMIT $4",
+        above_floor("$5", "$1::text")
+    )
+});
 
 #[async_trait]
 impl ConsumerQueue for Store {
@@ -52,11 +58,12 @@ impl ConsumerQueue for Store {
     ) -> Result<Vec<Claimed>, StoreError> {
         let inner = self.inner();
         let query = || {
-            sqlx::query(EXHAUSTED)
+            sqlx::query(EXHAUSTED.as_str())
                 .bind(take.target.as_str())
                 .bind(LEASE_EXPIRED_ERROR)
                 .bind(i64::from(max_retries))
                 .bind(i64::from(take.count))
+                .bind(inner.floors.to_json())
         };
         let rows = inner.work.read("looking for messages without retries", deadline, query).await;
         let rows = rows.map_err(PgError::into_read_error)?;

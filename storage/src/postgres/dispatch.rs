@@ -8,6 +8,7 @@ use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
 use super::error::PgError;
+use super::floors::QueuePosition;
 use super::inner::Inner;
 use super::outbox::read_outgoing;
 use super::outbox_port::{Outbox, Outgoing};
@@ -20,12 +21,17 @@ pub(super) struct QueuedMessage {
     pub(super) message: Outgoing,
     /// Time until it is due.
     wait: Duration,
+    position: QueuePosition,
 }
 
 impl QueuedMessage {
-    /// Reads the columns `id`, `target`, `priority` and `wait`.
+    /// Reads the columns `id`, `target`, `priority`, `due` and `wait`.
     pub(super) fn read(row: &PgRow) -> Result<Self, PgError> {
-        Ok(Self { message: read_outgoing(row)?, wait: row::duration(row, "wait")? })
+        Ok(Self {
+            message: read_outgoing(row)?,
+            wait: row::duration(row, "wait")?,
+            position: QueuePosition::read(row)?,
+        })
     }
 }
 
@@ -36,6 +42,8 @@ pub(super) fn publish_lease(inner: &Inner) -> Option<i64> {
 
 /// The rows of those that are due must have this node's [`publish_lease`].
 pub(super) async fn dispatch(inner: &Inner, queued: Vec<QueuedMessage>, deadline: Instant) {
+    inner.floors.lower(queued.iter().map(|one| one.position.clone()));
+
     let (due, later): (Vec<_>, Vec<_>) = queued.into_iter().partition(|one| one.wait.is_zero());
     let later = later.iter().map(|one| one.wait).min().map(|wait| inner.ports.clock.now().plus(wait));
     let due = due.into_iter().map(|one| one.message);

@@ -1,13 +1,16 @@
 //! State shared by the parts of the store.
 
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::accept::WriteQueue;
 use super::backlog::CounterShards;
 use super::claim::LeaseScanner;
 use super::connector::Connector;
+use super::floors::Floors;
 use super::load::LoadTracker;
 use super::options::{Options, Ports};
 use super::pool_handle::PoolHandle;
@@ -35,6 +38,9 @@ pub(super) struct Inner {
     pub(super) signals: Signals,
     pub(super) promotions: UnboundedSender<promoter::Request>,
     pub(super) shards: CounterShards,
+    pub(super) floors: Arc<Floors>,
+    /// What holds a snapshot that slows this node down.
+    pub(super) old_snapshot: Mutex<Option<String>>,
     pub(super) loads: LoadTracker,
     pub(super) fair_queues: FairQueues,
     pub(super) later_retries: LaterRetries,

@@ -9,14 +9,17 @@ use hub_core::message::Filter;
 use secrecy::SecretString;
 
 use super::accept::dedup;
+use super::commands::statements as commands;
 use super::connector::Connector;
 use super::error::{execute_command, with_deadline};
+use super::floors::Floors;
 use super::pool::Pool;
 use super::session::{self, Purpose};
+use super::store::Store;
 use super::{
-    archive, backfills, backlog, blocked_keys, claim, commands, consumers, dead_letter_groups,
-    dead_letter_retention, erasure, expedite, held, key_locks, list, load, outbox, promoter, queue_reader,
-    record, retention, settle, sweep, unpublished, write_blockers,
+    archive, backfills, backlog, blocked_keys, claim, consumers, dead_letter_groups, dead_letter_retention,
+    erasure, expedite, held, key_locks, list, load, old_snapshot, outbox, promoter, queue_reader, record,
+    retention, settle, sweep, unpublished,
 };
 use crate::listing::{ScanState, plan_scans};
 use crate::suite::RealClock;
@@ -24,7 +27,9 @@ use crate::suite::RealClock;
 /// Sums the backlogs of all targets.
 pub const SUM_BACKLOGS: &str = backlog::SUM_ALL;
 /// By how many transactions vacuum is held back.
-pub const VACUUM_LAG: &str = write_blockers::VACUUM_LAG;
+pub const VACUUM_LAG: &str = old_snapshot::VACUUM_LAG;
+/// Describes what holds it back.
+pub const OLDEST_SNAPSHOT: &str = old_snapshot::OLDEST_SNAPSHOT;
 
 /// The `SET` statements with which a session of the store begins.
 #[must_use]
@@ -34,12 +39,12 @@ pub fn session_settings() -> String {
 
 /// The statements that read large tables, each with a name.
 #[must_use]
-pub fn statements() -> [(&'static str, &'static str); 62] {
-    static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None));
+pub fn statements() -> [(&'static str, &'static str); 64] {
+    static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None, &Floors::default()));
     [
         ("promote", PROMOTE.as_str()),
         ("extend all leases", claim::EXTEND_LEASES),
-        ("exhausted", consumers::EXHAUSTED),
+        ("exhausted", consumers::EXHAUSTED.as_str()),
         ("unlock", key_locks::UNLOCK),
         ("blocked keys", blocked_keys::LIST),
         ("ack", consumers::ACK),
@@ -48,12 +53,13 @@ pub fn statements() -> [(&'static str, &'static str); 62] {
         ("claim", claim::CLAIM.as_str()),
         ("untried", claim::UNTRIED),
         ("expire leases", claim::EXPIRE_LEASES),
-        ("due", claim::DUE),
+        ("due", claim::DUE.as_str()),
+        ("first waiting", old_snapshot::FIRST_WAITING.as_str()),
         ("claim by id", claim::CLAIM_BY_ID.as_str()),
-        ("take parked", outbox::TAKE_PARKED),
+        ("take parked", outbox::TAKE_PARKED.as_str()),
         ("take overdue", outbox::TAKE_OVERDUE),
         ("pending publishes", outbox::PENDING_PUBLISHES),
-        ("parked", outbox::TARGETS_WITH_PARKED),
+        ("parked", outbox::TARGETS_WITH_PARKED.as_str()),
         ("park", unpublished::PARK),
         ("finish", settle::FINISH.as_str()),
         ("requeue", settle::REQUEUE.as_str()),
@@ -65,13 +71,14 @@ pub fn statements() -> [(&'static str, &'static str); 62] {
         ("prune undelivered", retention::PRUNE_UNDELIVERED),
         ("old keys", sweep::PRUNE_KEYS),
         ("already settled", settle::ALREADY_SETTLED),
-        ("one", record::SELECT_ONE.as_str()),
+        ("with attempts", record::SELECT_WITH_ATTEMPTS.as_str()),
         ("many", record::SELECT_MANY.as_str()),
         ("find existing", dedup::FIND_EXISTING),
         ("keys", dedup::FIND_KEYS),
-        ("open", commands::LOCK_DELIVERY),
-        ("message", commands::LOCK_MESSAGE),
-        ("expire one lease", commands::EXPIRE_LEASE),
+        ("lock idle", commands::LOCK_IDLE),
+        ("lock deliveries", commands::LOCK_DELIVERIES),
+        ("lock messages", commands::LOCK_MESSAGES),
+        ("expire given leases", commands::EXPIRE_LEASES),
         ("cancel", commands::CANCEL),
         ("replay", commands::REPLAY),
         ("discard", commands::DISCARD),
@@ -87,7 +94,7 @@ pub fn statements() -> [(&'static str, &'static str); 62] {
         ("due times", queue_reader::DUE_TIMES.as_str()),
         ("pick", queue_reader::PICK.as_str()),
         ("sizes", list::SELECT_SIZES),
-        ("loads", load::TARGET_LOADS),
+        ("loads", load::TARGET_LOADS.as_str()),
         ("end a hold", held::END_HOLD),
         ("summaries", record::SELECT_SUMMARIES),
         ("held", held::SELECT_HELD.as_str()),
@@ -97,7 +104,7 @@ pub fn statements() -> [(&'static str, &'static str); 62] {
         ("list archive", archive::LIST),
         ("erase", erasure::ERASE),
         ("last attempts", record::SELECT_LAST_ATTEMPTS.as_str()),
-        ("record a copy", backfills::RECORD_COPY),
+        ("record copies", backfills::RECORD_COPIES),
         ("held copies", backfills::SELECT_COPIES),
     ]
 }
@@ -128,10 +135,22 @@ pub fn statements_with_indexes() -> Vec<(String, &'static str)> {
         (queue_reader::DUE_TIMES.clone(), "deliveries_due"),
         (queue_reader::PICK.clone(), "deliveries_due"),
         (claim::UNTRIED.to_owned(), "deliveries_due"),
-        (promoter::statement(None), "deliveries_head"),
-        (promoter::statement(None), "deliveries_behind"),
+        (promoter::statement(None, &Floors::default()), "deliveries_head"),
+        (promoter::statement(None, &Floors::default()), "deliveries_behind"),
         (settle::FINISH.clone(), "deliveries_behind"),
     ]
+}
+
+/// The floors at which the scans of this store begin, as its statements take them.
+#[must_use]
+pub fn floors(store: &Store) -> Option<serde_json::Value> {
+    store.inner().floors.to_json()
+}
+
+/// The floor at which its promoter begins.
+#[must_use]
+pub fn first_mark(store: &Store) -> i64 {
+    store.inner().floors.first_mark()
 }
 
 /// The statements that read the first page of a list.

@@ -11,12 +11,12 @@ use super::inner::Inner;
 use super::promoter;
 use super::tables::array;
 
-/// Ends the lock of `$2`, and moves `$3` to the front of the same key.
+/// Ends the lock of each message in `$2`, and moves its successor in `$3` to the front of the same key.
 pub(super) const UNLOCK: &str = concat!(
-    "WITH picked AS (SELECT $2::uuid AS id),\n",
+    "WITH picked AS MATERIALIZED (SELECT * FROM unnest($2::uuid[], $3::uuid[]) AS u(id, successor)),\n",
     include_str!("sql/unlock_keys.sql"),
-    "UPDATE deliveries d SET place = $4 WHERE d.id = $3 \
-     AND (SELECT g.target = d.target AND g.ordering_key = d.ordering_key FROM gone g)"
+    "UPDATE deliveries d SET place = $4 FROM gone g JOIN picked p ON p.id = g.id WHERE d.id = ANY (ARRAY[p.successor]) \
+     AND (g.target = d.target AND g.ordering_key = d.ordering_key) IS TRUE"
 );
 
 pub(super) const EXPIRE: &str = concat!(
@@ -31,17 +31,24 @@ const UNLOCK_ACKED: &str = "DELETE FROM key_locks WHERE id = ANY ($1) AND attemp
 /// Lower than every other place. The list of a key keeps `i64::MIN` for its head.
 const FRONT_PLACE: i64 = i64::MIN + 1;
 
-/// Ends the lock of a dead letter, if it has one. The `successor`, which this transaction has put at the end
+/// Ends the lock of each dead letter that has one. Its successor, which this transaction has put at the end
 /// of the key, then takes its place.
 pub(super) async fn unlock(
     connection: &mut PgConnection,
-    dead: MessageId,
-    successor: Option<MessageId>,
+    letters: &[(MessageId, Option<MessageId>)],
     shard: i64,
     deadline: Instant,
 ) -> Result<(), PgError> {
-    let query = sqlx::query(UNLOCK).bind(shard).bind(dead.0).bind(successor.map(|id| id.0)).bind(FRONT_PLACE);
-    with_deadline("unlocking an ordering key", deadline, query.execute(connection)).await.map(drop)
+    if letters.is_empty() {
+        return Ok(());
+    }
+
+    let query = sqlx::query(UNLOCK)
+        .bind(shard)
+        .bind(array(letters, |(dead, _)| dead.0))
+        .bind(array(letters, |(_, successor)| successor.map(|id| id.0)))
+        .bind(FRONT_PLACE);
+    with_deadline("unlocking ordering keys", deadline, query.execute(connection)).await.map(drop)
 }
 
 /// Ends the locks that waited for the last holders of these messages.

@@ -3,6 +3,7 @@
 //! message of a target has waited too long.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use hub_core::id::ServiceName;
@@ -13,6 +14,7 @@ use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 
 use super::error::PgError;
+use super::floors::{Floors, above_floor};
 use super::pool_handle::PoolHandle;
 use super::row;
 
@@ -27,12 +29,17 @@ const ALL_LOADS: &str = "SELECT b.target, sum(b.depth)::int8 AS depth, sum(b.byt
      sum(b.in_flight)::int8 AS in_flight, sum(b.accepted_total)::int8 AS accepted_total, \
      sum(b.delivered_total)::int8 AS delivered_total, hub_millis(hub_now()) AS now FROM backlog b GROUP BY b.target";
 /// Includes the age of the first message that is ready to go: one index lookup for each priority.
-pub(super) const TARGET_LOADS: &str = "SELECT s.target, s.depth, s.bytes, CASE WHEN s.depth > s.in_flight THEN ( \
-      SELECT hub_millis(hub_now()) - hub_millis(min(x.due)) FROM generate_series(0, 9) AS level(priority) \
-      CROSS JOIN LATERAL (SELECT d.due FROM deliveries d WHERE d.target = s.target AND d.priority = level.priority \
-       AND d.owner IS NULL AND d.due > '-infinity' ORDER BY d.due LIMIT 1) AS x) END AS age \
-     FROM (SELECT b.target, sum(b.depth)::int8 AS depth, sum(b.bytes)::int8 AS bytes, \
-      sum(b.in_flight)::int8 AS in_flight FROM backlog b WHERE b.target = ANY($1) GROUP BY b.target) s";
+pub(super) static TARGET_LOADS: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT s.target, s.depth, s.bytes, CASE WHEN s.depth > s.in_flight THEN ( \
+          SELECT hub_millis(hub_now()) - hub_millis(min(x.due)) FROM generate_series(0, 9) AS level(priority) \
+          CROSS JOIN LATERAL (SELECT d.due FROM deliveries d WHERE d.target = s.target AND d.priority = level.priority \
+           AND d.owner IS NULL AND d.due > '-infinity' AND d.due <= hub_now() AND {} ORDER BY d.due LIMIT 1) AS x) END AS age \
+         FROM (SELECT b.target, sum(b.depth)::int8 AS depth, sum(b.bytes)::int8 AS bytes, \
+          sum(b.in_flight)::int8 AS in_flight FROM backlog b WHERE b.target = ANY($1) GROUP BY b.target) s",
+        above_floor("$2", "s.target")
+    )
+});
 
 /// The number and size of the messages waiting for a target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -80,8 +87,8 @@ impl ExactLoad {
 }
 
 /// This node's estimate of the load of all targets.
-#[derive(Default)]
 pub(super) struct LoadTracker {
+    floors: Arc<Floors>,
     state: Mutex<State>,
 }
 
@@ -108,6 +115,15 @@ impl State {
 }
 
 impl LoadTracker {
+    pub(super) fn new(floors: Arc<Floors>) -> Self {
+        Self { floors, state: Mutex::default() }
+    }
+
+    /// The targets that have or had messages.
+    pub(super) fn targets(&self) -> BTreeSet<ServiceName> {
+        self.state.lock().estimates.keys().cloned().collect()
+    }
+
     /// Records a change made by this node.
     pub(super) fn add(&self, target: &ServiceName, by: Load) {
         let mut state = self.state.lock();
@@ -147,7 +163,7 @@ impl LoadTracker {
         now: Timestamp,
         deadline: Instant,
     ) -> Result<HashMap<ServiceName, ExactLoad>, PgError> {
-        let mut loads = exact_loads(pool, targets.iter().copied(), deadline).await?;
+        let mut loads = exact_loads(pool, &self.floors, targets.iter().copied(), deadline).await?;
         let mut state = self.state.lock();
         state.set_age_limit(limits.age);
         for target in targets {
@@ -216,11 +232,12 @@ impl LoadTracker {
 
 async fn exact_loads(
     pool: &PoolHandle,
+    floors: &Floors,
     targets: impl IntoIterator<Item = &ServiceName>,
     deadline: Instant,
 ) -> Result<HashMap<ServiceName, ExactLoad>, PgError> {
     let names: Vec<&str> = targets.into_iter().map(ServiceName::as_str).collect();
-    let query = || sqlx::query(TARGET_LOADS).bind(names.clone());
+    let query = || sqlx::query(TARGET_LOADS.as_str()).bind(names.clone()).bind(floors.to_json());
     pool.read("reading backlogs", deadline, query).await?.iter().map(read_exact_load).collect()
 }
 
@@ -261,7 +278,7 @@ mod tests {
 
     #[test]
     fn each_target_is_checked_again_when_the_age_limit_changes() {
-        let loads = LoadTracker::default();
+        let loads = LoadTracker::new(Arc::default());
         let now = Timestamp::EPOCH;
         let target: ServiceName = "target".parse().unwrap();
         let limits = |age| BacklogLimits { age: Some(Duration::from_secs(age)), ..BacklogLimits::NONE };

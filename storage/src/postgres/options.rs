@@ -6,6 +6,7 @@ use std::time::Duration;
 use hub_core::id::NodeId;
 use hub_core::port::{BacklogLimits, Clock, ControlReader, DeliverySlots, IdSource};
 use hub_core::reloadable::Reloadable;
+use parking_lot::Mutex;
 
 use super::accept::WriteQueue;
 use super::backlog::CounterShards;
@@ -98,6 +99,7 @@ impl Options {
         let first = (first << 22) + i64::try_from(ports.node.0 % 1_021).unwrap_or(0) * 4_096 + 1;
         let pool = Arc::new(Pool::new(connector.clone(), connections, Arc::clone(&ports.clock)));
         let (promotions, promotion_requests) = tokio::sync::mpsc::unbounded_channel();
+        let floors = Arc::default();
         let inner = Arc::new(Inner {
             work: PoolHandle::new(&pool, connections - reads - 1).with_metrics(ports.metrics.for_use("work")),
             probes: PoolHandle::new(&pool, 1).for_reads(),
@@ -108,7 +110,9 @@ impl Options {
             signals: Signals::default(),
             promotions,
             shards: CounterShards::new(first),
-            loads: LoadTracker::default(),
+            loads: LoadTracker::new(Arc::clone(&floors)),
+            floors,
+            old_snapshot: Mutex::default(),
             fair_queues: FairQueues::default(),
             later_retries: LaterRetries::default(),
             lease_scanner: LeaseScanner::default(),

@@ -1,5 +1,6 @@
 //! What the broker needs from the rows: which messages to publish, and claims on consumed ones.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -13,19 +14,27 @@ use uuid::Uuid;
 
 use super::claim;
 use super::error::PgError;
+use super::floors::above_floor;
 use super::outbox_port::Outgoing;
 use super::row::{self, millis};
 use super::store::Store;
 use super::unpublished::PARK;
 use crate::rabbitmq::{OutboxStore, PUBLISH_LEASE, PendingPublishes, RowClaimRequest};
 
-pub(super) const TAKE_PARKED: &str = include_str!("sql/take_parked.sql");
+pub(super) static TAKE_PARKED: LazyLock<String> = LazyLock::new(|| {
+    format!(include_str!("sql/take_parked.sql"), above_floor = above_floor("$5", "$1::text"))
+});
 pub(super) const TAKE_OVERDUE: &str = include_str!("sql/take_overdue.sql");
 pub(super) const PENDING_PUBLISHES: &str = include_str!("sql/pending_publishes.sql");
-pub(super) const TARGETS_WITH_PARKED: &str = "SELECT w.target FROM unnest($1::text[]) AS w(target) WHERE EXISTS ( \
-     SELECT 1 FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (SELECT 1 FROM deliveries d \
-      WHERE d.target = w.target AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' \
-      AND d.due <= hub_now() AND d.publish_after IS NULL LIMIT 1) AS x)";
+pub(super) static TARGETS_WITH_PARKED: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT w.target FROM unnest($1::text[]) AS w(target) WHERE EXISTS ( \
+         SELECT 1 FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (SELECT 1 FROM deliveries d \
+          WHERE d.target = w.target AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' \
+          AND d.due <= hub_now() AND {} AND d.publish_after IS NULL LIMIT 1) AS x)",
+        above_floor("$2", "w.target")
+    )
+});
 
 /// Reads the columns `id`, `target` and `priority`.
 pub(super) fn read_outgoing(row: &PgRow) -> Result<Outgoing, PgError> {
@@ -70,7 +79,8 @@ impl Store {
 #[async_trait]
 impl OutboxStore for Store {
     async fn take_parked(&self, target: &ServiceName, limit: u32) -> Result<Vec<Outgoing>, StoreError> {
-        self.take_for_publishing(take_query(TAKE_PARKED, target, limit).bind(millis(AGING_INTERVAL))).await
+        let query = take_query(TAKE_PARKED.as_str(), target, limit).bind(millis(AGING_INTERVAL));
+        self.take_for_publishing(query.bind(self.inner().floors.to_json())).await
     }
 
     async fn take_overdue(&self, target: &ServiceName, limit: u32) -> Result<Vec<Outgoing>, StoreError> {
@@ -99,7 +109,8 @@ impl OutboxStore for Store {
         let inner = self.inner();
         let names: Vec<&str> = targets.iter().map(ServiceName::as_str).collect();
         let read = async {
-            let query = || sqlx::query(TARGETS_WITH_PARKED).bind(names.clone());
+            let query =
+                || sqlx::query(TARGETS_WITH_PARKED.as_str()).bind(names.clone()).bind(inner.floors.to_json());
             let rows =
                 inner.work.read("looking for messages to publish", inner.default_deadline(), query).await?;
             rows.iter().map(|row| row::service(row, "target")).collect::<Result<Vec<_>, PgError>>()

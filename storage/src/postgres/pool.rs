@@ -3,6 +3,7 @@
 //!
 //! While the server is unreachable, callers are refused at once, and one of them tries again every quarter of
 //! a second. While the server is busy or allows no further connection, callers queue for the existing ones.
+//! A caller that runs out of time loses its own connection, and affects no other caller.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,6 +28,8 @@ const MAX_CONCURRENT_LOGINS: usize = 2;
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// A server that answered this node so recently is busy, not away.
 const RECENT_RESPONSE_WINDOW: Duration = Duration::from_secs(10);
+/// If a caller's deadline leaves the server less time than this, a timeout says nothing about the server.
+const MIN_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long callers are refused after a connection could not be made.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(250);
 /// Minimum interval between purges of the idle connections.
@@ -304,7 +307,7 @@ impl Pool {
             match ready.await {
                 Ok(pooled) => return Ok(pooled),
                 Err(error) => {
-                    self.report_lost(started);
+                    self.report_lost(started, deadline);
                     if !was_idle || self.now() >= deadline {
                         // No statement was sent, so nothing can have been done.
                         return Err(match error {
@@ -349,6 +352,12 @@ impl Pool {
         let _turn =
             tokio::time::timeout_at(deadline.into(), self.wait_queue.lock()).await.map_err(|_| busy())?;
         loop {
+            // Otherwise, the statement would be cut off at once, and cost a connection.
+            let now = self.now();
+            if now >= deadline {
+                return Err(busy());
+            }
+
             // From here on, no notification is missed.
             let changed = self.counts.changed.notified();
             if let Some(pooled) = self.take_idle(purpose) {
@@ -359,10 +368,6 @@ impl Pool {
             }
             if let Some(refusal) = self.fail_fast_error() {
                 return Err(refusal);
-            }
-            let now = self.now();
-            if now >= deadline {
-                return Err(busy());
             }
             // Look again, whether notified or not.
             drop(tokio::time::timeout_at(deadline.min(now + RECONNECT_BACKOFF).into(), changed).await);
@@ -440,6 +445,16 @@ impl Pool {
                 let busy = state
                     .last_response
                     .is_some_and(|at| now.saturating_duration_since(at) < RECENT_RESPONSE_WINDOW);
+
+                // A caller with more time may still get a connection.
+                let had_no_time = is_callers_timeout(started, deadline, now);
+                if had_no_time || (busy && now >= deadline) {
+                    if !had_no_time {
+                        state.record_failure(started);
+                    }
+                    return Err(PgError::Unreachable("the login did not end before the deadline".to_owned()));
+                }
+
                 let server_full =
                     error.is_too_many_connections() || (busy && !matches!(error, PgError::Unreachable(_)));
                 let reason = match error {
@@ -475,8 +490,11 @@ impl Pool {
         self.counts.changed.notify_waiters();
     }
 
-    /// A connection in use since then was lost, or leads to a server that became read-only.
-    pub(super) fn report_lost(&self, since: Instant) {
+    /// A connection in use since then was lost or has timed out, or leads to a server that became read-only.
+    pub(super) fn report_lost(&self, since: Instant, deadline: Instant) {
+        if is_callers_timeout(since, deadline, self.now()) {
+            return;
+        }
         self.state.lock().record_failure(since);
         self.purge();
     }
@@ -491,6 +509,11 @@ impl Pool {
             state.idle.clear();
         }
     }
+}
+
+/// Whether work that began at `since` has failed only because its caller had too little time left.
+fn is_callers_timeout(since: Instant, deadline: Instant, now: Instant) -> bool {
+    now >= deadline && deadline.saturating_duration_since(since) < MIN_SERVER_TIMEOUT
 }
 
 #[cfg(test)]
@@ -515,6 +538,20 @@ mod tests {
         assert!(state.down);
         state.record_response(at(4));
         assert_eq!((state.down, state.up_since), (false, Some(at(4))));
+    }
+
+    #[tokio::test]
+    async fn a_login_that_its_callers_deadline_cuts_off_refuses_no_other_caller() {
+        let silent = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+        let url = format!("postgres://hub@{}/hub?sslmode=disable", silent.local_addr().unwrap());
+        let pool = Pool::new(Connector::new(SecretString::from(url)).unwrap(), 20, Arc::new(RealClock));
+        let get_within = async |time| pool.get(Purpose::Work, None, pool.now() + time, None).await;
+
+        assert!(get_within(Duration::from_millis(50)).await.is_err());
+        assert!(pool.fail_fast_error().is_none() && pool.has_been_up_for(Duration::ZERO));
+
+        assert!(get_within(MIN_SERVER_TIMEOUT * 2).await.is_err());
+        assert!(!pool.has_been_up_for(Duration::ZERO), "a server that stays silent is away");
     }
 
     /// A busy server would end none of many before the time limit, and so again and again.

@@ -286,9 +286,11 @@ impl ConnectionGuard<'_> {
         match &error {
             PgError::Rejected { .. } if !error.is_read_only() => match self.roll_back().await {
                 Ok(()) => pool.release(self.pooled),
-                Err(_) => pool.report_lost(self.acquired_at),
+                Err(_) => pool.report_lost(self.acquired_at, self.deadline),
             },
-            PgError::Rejected { .. } | PgError::Indeterminate { .. } => pool.report_lost(self.acquired_at),
+            PgError::Rejected { .. } | PgError::Indeterminate { .. } => {
+                pool.report_lost(self.acquired_at, self.deadline)
+            }
             PgError::Unreachable(_) | PgError::Blocked(_) | PgError::Corrupt(_) => {}
         }
         Err(error)

@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::dispatch::{self, QueuedMessage};
 use super::error::PgError;
+use super::floors::{Floors, above_floor};
 use super::inner::Inner;
 use super::row;
 
@@ -24,18 +25,26 @@ const LOCK: &str = "SELECT pg_advisory_xact_lock(4854, 4)";
 /// A request for a promotion. It is dropped when that has ended.
 pub(super) type Request = oneshot::Sender<()>;
 
-pub(super) fn statement(publish_lease: Option<i64>) -> String {
+pub(super) fn statement(publish_lease: Option<i64>, floors: &Floors) -> String {
     let publish_lease = publish_lease.map_or_else(|| "NULL".to_owned(), |millis| millis.to_string());
+    let queue_floors = floors
+        .to_json()
+        .map_or_else(|| "NULL".to_owned(), |json| format!("'{}'", json.to_string().replace('\'', "''")));
     format!(
         include_str!("sql/promote.sql"),
+        first_mark = floors.first_mark(),
         max_marks = MAX_MARKS,
-        promote_keys = promote_keys(&publish_lease)
+        promote_keys = promote_keys(&publish_lease, &queue_floors)
     )
 }
 
-/// The part of a statement that makes the heads. The argument is an SQL expression.
-pub(super) fn promote_keys(publish_lease: &str) -> String {
-    format!(include_str!("sql/promote_keys.sql"), publish_lease = publish_lease)
+/// The part of a statement that makes the heads. The arguments are SQL expressions.
+pub(super) fn promote_keys(publish_lease: &str, floors: &str) -> String {
+    format!(
+        include_str!("sql/promote_keys.sql"),
+        publish_lease = publish_lease,
+        above_floor = above_floor(floors, "t.target")
+    )
 }
 
 /// Waits until the keys of a committed write have their heads. That write must not time out because of this,
@@ -57,6 +66,12 @@ pub(super) async fn run(inner: &Inner, mut requests: mpsc::UnboundedReceiver<Req
         let timeout = if has_more { Duration::ZERO } else { POLL_INTERVAL };
         let _requested_or_due =
             tokio::time::timeout(timeout, requests.recv_many(&mut waiting, MAX_MARKS)).await;
+
+        // The floor of an idle node does not rise, so its poll would hold the lock for longer and longer. The
+        // scan below the floors asks for a promotion if it finds a mark.
+        if waiting.is_empty() && !has_more && inner.floors.is_enabled() {
+            continue;
+        }
         has_more = promote_marked(inner).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "the heads of ordering keys could not be promoted yet");
             false
@@ -66,7 +81,7 @@ pub(super) async fn run(inner: &Inner, mut requests: mpsc::UnboundedReceiver<Req
 
 /// Returns whether marks may be left.
 async fn promote_marked(inner: &Inner) -> Result<bool, PgError> {
-    let query = format!("{LOCK};\n{}", statement(dispatch::publish_lease(inner)));
+    let query = format!("{LOCK};\n{}", statement(dispatch::publish_lease(inner), &inner.floors));
     let deadline = inner.default_deadline();
     let guard = inner.work.acquire(deadline).await?;
     let rows = guard.finish_with_script("promoting the heads of ordering keys", &query).await?;
@@ -76,6 +91,9 @@ async fn promote_marked(inner: &Inner) -> Result<bool, PgError> {
     // The first row is that of the lock.
     for row in rows.iter().skip(1) {
         has_more = row::get(row, "has_more")?;
+        if let Some(id) = row::get(row, "last_mark")? {
+            inner.floors.record_promoted_mark(id);
+        }
         if row::get::<Option<Uuid>>(row, "id")?.is_some() {
             heads.push(QueuedMessage::read(row)?);
         }

@@ -31,11 +31,12 @@ fn record_columns() -> String {
     )
 }
 
-/// One message with its attempts, from a single snapshot.
-pub(super) static SELECT_ONE: LazyLock<String> = LazyLock::new(|| {
+/// Messages with their attempts, from a single snapshot.
+pub(super) static SELECT_WITH_ATTEMPTS: LazyLock<String> = LazyLock::new(|| {
     format!(
-        "SELECT {}, a.* FROM messages m LEFT JOIN deliveries d ON d.id = ANY (ARRAY[m.id]) \
-         CROSS JOIN LATERAL (SELECT {} FROM attempts t WHERE t.id = $1) AS a WHERE m.id = $1",
+        "SELECT {}, a.* FROM unnest($1::uuid[]) AS u(id) JOIN messages m ON m.id = ANY (ARRAY[u.id]) \
+         LEFT JOIN deliveries d ON d.id = ANY (ARRAY[m.id]) \
+         CROSS JOIN LATERAL (SELECT {} FROM attempts t WHERE t.id = ANY (ARRAY[m.id])) AS a",
         record_columns(),
         attempts::select_list()
     )
@@ -88,20 +89,25 @@ pub(super) async fn confirm_missing<T, F: Future<Output = Result<T, PgError>>>(
     read().await.map_err(PgError::into_read_error)
 }
 
-/// One message with its attempts.
-pub(super) async fn get_one(
+/// Reads those of `ids` that exist, with their attempts. A damaged one is an error in the map.
+pub(super) async fn get_with_attempts(
     inner: &Inner,
-    id: MessageId,
+    ids: &[MessageId],
+    consistency: Consistency,
     deadline: Instant,
-) -> Result<Option<Record>, PgError> {
-    let before = inner.ports.clock.moment();
-    let rows = inner
-        .reads
-        .read("reading a message", deadline, || sqlx::query(SELECT_ONE.as_str()).bind(id.0))
-        .await?;
-    let Some(row) = rows.first() else { return Ok(None) };
-    let record = read_record(row, before, inner.ports.clock.moment())?;
-    Ok(Some(Record { attempts: attempts::read(row)?, ..record }))
+) -> Result<HashMap<MessageId, Result<Record, StoreError>>, StoreError> {
+    let read = || async {
+        let before = inner.ports.clock.moment();
+        let query = || sqlx::query(SELECT_WITH_ATTEMPTS.as_str()).bind(array(ids, |id| id.0));
+        let rows = inner.reads.read("reading messages", deadline, query).await?;
+        let after = inner.ports.clock.moment();
+
+        let record = |row| Ok(Record { attempts: attempts::read(row)?, ..read_record(row, before, after)? });
+        rows.iter().map(|row| Ok((row::message_id(row, "id")?, record(row)))).collect()
+    };
+
+    let has_all = |found: &HashMap<_, _>| ids.iter().all(|id| found.contains_key(id));
+    confirm_missing(inner, consistency, deadline, read, has_all).await
 }
 
 /// The last attempt of each message that has one.

@@ -11,6 +11,7 @@ use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{MessageId, SagaId};
 use hub_core::port::{Claimed, ControlReader, MarkerStatus, StoreError};
 
+use super::commands::Command;
 use super::inner::Inner;
 use super::{commands, markers, settle};
 
@@ -95,7 +96,7 @@ async fn cancel(inner: &Inner, claimed: &[Claimed], deadline: Instant) -> Result
     // A claimed message cannot be cancelled.
     postpone(inner, claimed, STALE, deadline).await?;
     for one in claimed {
-        commands::cancel(inner, one.message.id, deadline).await?;
+        commands::execute(inner, Command::Cancel, one.message.id, deadline).await?;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use super::backlog::MERGE_SHARDS;
 use super::inner::Inner;
 use super::setup::{CAN_CREATE_PARTITIONS, MAKE_UPCOMING_PARTITIONS, PARTITION_DAYS_AHEAD};
 use super::signals::UnusedClaim;
-use super::{accept, claim, promoter, settle, unpublished, write_blockers, write_health};
+use super::{accept, claim, old_snapshot, promoter, settle, unpublished, write_health};
 use crate::throttle::throttle_delay;
 
 /// Interval between reads of the backlogs.
@@ -61,6 +61,7 @@ impl Service {
                 inner.lease_scanner.freezes.run(),
                 promoter::run(&inner, promotion_requests),
                 run_maintenance(&inner),
+                old_snapshot::run(&inner),
                 release_unused_claims(&inner),
                 write_health::monitor(&inner),
                 unpublished::run(&inner),
@@ -148,7 +149,6 @@ async fn run_maintenance(inner: &Inner) {
             }
             Err(error) => tracing::debug!(%error, "the user's rights could not be read"),
         }
-        write_blockers::record_vacuum_lag(inner).await;
         sleep_with_jitter(inner, MAINTENANCE_INTERVAL).await;
     }
 }

@@ -32,7 +32,7 @@ pub(super) static FINISH: LazyLock<String> = LazyLock::new(|| {
     let next = attempts::COLUMNS.end(FIRST_ATTEMPT_ARRAY);
     format!(
         include_str!("sql/finish.sql"),
-        promote_keys = promoter::promote_keys(&format!("${next}")),
+        promote_keys = promoter::promote_keys(&format!("${next}"), &format!("${}", next + 1)),
         attempt_arrays = attempts::COLUMNS.arrays(FIRST_ATTEMPT_ARRAY),
         attempt_inputs = attempts::COLUMNS.qualified("i"),
         attempt_values = attempts::COLUMNS.values("r"),
@@ -119,7 +119,9 @@ fn finish_query(inner: &Inner, settlements: &[&Settlement], shard: i64, charset:
         .bind(array(settlements, |settlement| {
             final_state(&settlement.outcome).and_then(|(_, reason)| reason)
         }));
-    attempts::bind(query, &attempt_rows(settlements, charset)).bind(dispatch::publish_lease(inner))
+    attempts::bind(query, &attempt_rows(settlements, charset))
+        .bind(dispatch::publish_lease(inner))
+        .bind(inner.floors.to_json())
 }
 
 /// The statement for messages that wait again. `unused`: the claim of each settlement if they are released
@@ -217,7 +219,9 @@ async fn settle_chunk(
     if !waits.is_empty() {
         let query = |shard, charset| requeue_query(&waits, &[], shard, charset, now);
         let rows = write_results(inner, deadline, &mut indeterminate, query).await;
-        written.extend(rows.map_err(|error| partly(&written, error))?);
+        let rows = rows.map_err(|error| partly(&written, error))?;
+        inner.floors.lower_to_rows(&rows)?;
+        written.extend(rows);
     }
     if !extends.is_empty() {
         let rows =
@@ -303,7 +307,8 @@ pub(super) async fn release(
         let settlements: Vec<&Settlement> = settlements.iter().collect();
         let now = inner.ports.clock.now();
         let query = |shard, charset| requeue_query(&settlements, chunk, shard, charset, now);
-        execute_with_retry(inner, OPERATION, deadline, &mut false, query).await?;
+        let rows = execute_with_retry(inner, OPERATION, deadline, &mut false, query).await?;
+        inner.floors.lower_to_rows(&rows)?;
     }
     Ok(())
 }

@@ -20,6 +20,7 @@ use hub_core::port::{
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 
+use super::commands::Command;
 use super::error::PgError;
 use super::inner::Inner;
 use super::setup::PARTITION_RIGHTS_HINT;
@@ -56,6 +57,12 @@ impl Store {
     #[must_use]
     pub fn warning(&self) -> Option<&'static str> {
         self.inner.write_health.partitions_run_out().then_some(PARTITION_RIGHTS_HINT)
+    }
+
+    /// What holds a snapshot so old that messages can be late, such as `session 71 of "backup" (pg_dump)`.
+    #[must_use]
+    pub fn old_snapshot_holder(&self) -> Option<String> {
+        self.inner.old_snapshot.lock().clone()
     }
 
     /// Whether the server accepts writes. Asks over a connection for work, or if all of them are in use, over
@@ -131,8 +138,19 @@ impl MessageStore for Store {
         consistency: Consistency,
         deadline: Instant,
     ) -> Result<Option<Record>, StoreError> {
-        let read = || record::get_one(&self.inner, id, deadline);
-        record::confirm_missing(&self.inner, consistency, deadline, read, Option::is_some).await
+        record::get_with_attempts(&self.inner, &[id], consistency, deadline).await?.remove(&id).transpose()
+    }
+
+    async fn get_many(
+        &self,
+        ids: &[MessageId],
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Vec<Result<Option<Record>, StoreError>> {
+        match record::get_with_attempts(&self.inner, ids, consistency, deadline).await {
+            Ok(found) => ids.iter().map(|id| found.get(id).cloned().transpose()).collect(),
+            Err(error) => vec![Err(error); ids.len()],
+        }
     }
 
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError> {
@@ -165,21 +183,57 @@ impl MessageStore for Store {
     }
 
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
-        let outcome = commands::cancel(&self.inner, id, deadline).await?;
-        Ok(self.allow_for_lost_writes(outcome, id, deadline).await)
+        let outcome = commands::execute(&self.inner, Command::Cancel, id, deadline).await?;
+        Ok(self.allow_for_lost_writes(outcome.into(), id, deadline).await)
+    }
+
+    async fn cancel_many(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Vec<Result<CancelOutcome, StoreError>> {
+        let mut outcomes = commands::execute_many(&self.inner, Command::Cancel, ids, deadline).await;
+
+        // The oldest message is the one that a failover has most likely affected.
+        if let Some(oldest) = ids.iter().min()
+            && self.may_lack_writes(*oldest, deadline).await
+        {
+            for outcome in &mut outcomes {
+                if let Ok(CancelOutcome::Cancelled { may_have_arrived }) = outcome {
+                    *may_have_arrived = true;
+                }
+            }
+        }
+        outcomes
     }
 
     async fn cancel_untried(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
-        let outcome = commands::cancel_untried(&self.inner, id, deadline).await?;
-        Ok(self.allow_for_lost_writes(outcome, id, deadline).await)
+        let outcome = commands::execute(&self.inner, Command::CancelUntried, id, deadline).await?;
+        Ok(self.allow_for_lost_writes(outcome.into(), id, deadline).await)
     }
 
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
-        commands::replay(&self.inner, id, deadline).await
+        commands::execute(&self.inner, Command::Replay, id, deadline).await.map(Into::into)
+    }
+
+    async fn replay_many(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Vec<Result<DeadLetterOutcome, StoreError>> {
+        commands::execute_many(&self.inner, Command::Replay, ids, deadline).await
     }
 
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
-        commands::discard(&self.inner, id, deadline).await
+        commands::execute(&self.inner, Command::Discard, id, deadline).await.map(Into::into)
+    }
+
+    async fn discard_many(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Vec<Result<DeadLetterOutcome, StoreError>> {
+        commands::execute_many(&self.inner, Command::Discard, ids, deadline).await
     }
 
     async fn erase(&self, erasure: Erasure, deadline: Instant) -> Result<Vec<Option<Status>>, StoreError> {

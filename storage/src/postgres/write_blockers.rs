@@ -1,4 +1,4 @@
-//! Finds out from the server what blocks the hub's writes, and what slows them down.
+//! Finds out from the server what blocks the hub's writes.
 
 use std::time::Instant;
 
@@ -6,8 +6,6 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 
 use super::error::{PgError, execute_command, with_deadline};
-use super::inner::Inner;
-use super::row;
 
 /// Finds a session of the hub that waits for a standby, or for a lock on a table that messages are written
 /// to, and the session that holds the lock.
@@ -39,16 +37,6 @@ const LARGE_PROBE_WRITE: &str = "DO $$ DECLARE one uuid := left(hub_id_at(hub_no
      SELECT one, '', '', '', to_json(string_agg(md5(random()::text), '')), hub_now(), 0, hub_now() FROM generate_series(1, 2048); \
      EXECUTE format('DELETE FROM messages WHERE id = %L', one); END $$";
 
-/// How many transactions have begun since the oldest one whose view of the data the server has to preserve.
-/// It removes no row of this database that was deleted since then. Vacuums do not hold up each other. Every
-/// user may read these columns.
-pub(super) const VACUUM_LAG: &str = "SELECT coalesce(greatest( \
-      (SELECT max(greatest(age(a.backend_xid), age(a.backend_xmin))) FROM pg_stat_activity a \
-       WHERE (a.datid IS NULL OR a.datname = current_database()) AND a.pid <> pg_backend_pid() \
-       AND a.pid NOT IN (SELECT v.pid FROM pg_stat_progress_vacuum v)), \
-      (SELECT max(age(s.xmin)) FROM pg_replication_slots s), \
-      (SELECT max(age(p.transaction)) FROM pg_prepared_xacts p WHERE p.database = current_database())), 0)::bigint";
-
 /// Makes a probe write, with a large row if `large` is set.
 pub(super) async fn probe_write(
     connection: &mut PgConnection,
@@ -72,16 +60,6 @@ pub(super) async fn find_blocker(
     let during = "asking what blocks writes";
     let found = with_deadline(during, deadline, sqlx::query(FIND_BLOCKER).fetch_optional(connection)).await?;
     found.map(|row| describe_blocker(&row)).transpose().map_err(|error| PgError::from_sqlx(during, &error))
-}
-
-/// Shows in the metrics how far vacuum lags behind.
-pub(super) async fn record_vacuum_lag(inner: &Inner) {
-    let during = "asking what holds back vacuum";
-    let result = inner.reads.read(during, inner.default_deadline(), || sqlx::query(VACUUM_LAG)).await;
-    match result.and_then(|rows| rows.first().map_or(Ok(0), row::scalar)) {
-        Ok(lag) => inner.ports.metrics.vacuum_lag.set(lag),
-        Err(error) => tracing::debug!(%error, "it is not known what holds back vacuum"),
-    }
 }
 
 fn describe_blocker(row: &PgRow) -> sqlx::Result<String> {

@@ -71,10 +71,11 @@ pub(super) async fn a_publication_records_each_subscriber_once(harness: &Harness
         Settlement::without_attempt(harness.take_one("plain").await?.claim, SettleOutcome::Delivered);
     harness.consumers.settle_leases(vec![fan_out, delivery], harness.deadline()).await?;
 
-    for (id, subscriber) in
-        [(publication, "stock"), (publication, "mail"), (publication, "stock"), (plain, "stock")]
-    {
-        harness.backfills.record_copy(id, &service(subscriber)?, harness.deadline()).await?;
+    for subscriber in ["stock", "mail", "stock"] {
+        harness
+            .backfills
+            .record_copies(&[plain, publication], &service(subscriber)?, harness.deadline())
+            .await?;
     }
 
     let copies = copies_of(&harness.get(publication).await?).unwrap_or_default();

@@ -9,6 +9,7 @@ mod archive;
 mod audit;
 mod backfills;
 mod blocked_keys;
+mod bulk;
 mod dead_groups;
 mod erasure;
 mod every_field;
@@ -228,6 +229,11 @@ pub fn cases() -> Vec<Case> {
         operator::cancels_with_doubt,
         operator::replays_a_dead_letter,
         operator::discards_a_dead_letter,
+        bulk::a_read_of_many_messages_gives_each_with_its_attempts,
+        bulk::a_cancel_of_many_messages_gives_each_its_own_outcome,
+        bulk::a_cancel_of_many_heads_promotes_the_next_message_of_each_key,
+        bulk::a_replay_of_many_strict_dead_letters_puts_each_at_the_front_of_its_key,
+        bulk::a_discard_of_many_strict_dead_letters_frees_their_keys,
         expedite::makes_planned_retries_due,
         expedite::leaves_times_that_others_have_set,
         expedite::a_starting_consumer_gets_only_nacked_messages_and_only_so_often,

@@ -30,7 +30,7 @@ use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{checker, picture, scenario, sizes, usage};
 
 use self::plan::{Plan, Store};
-use self::stage::Stage;
+use self::stage::{Stage, Vacuum};
 use self::world::World;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,10 +39,10 @@ const LEVELS_OFF_AFTER: Duration = Duration::from_secs(30 * 60);
 
 #[test]
 fn every_promise_holds_on_the_built_in_store() -> anyhow::Result<()> {
-    soak_on(Store::BuiltIn)
+    soak_on(Store::BuiltIn, Vacuum::Free)
 }
 
-fn soak_on(store: Store) -> anyhow::Result<()> {
+fn soak_on(store: Store, vacuum: Vacuum) -> anyhow::Result<()> {
     if let Some(path) = std::env::var_os("HUB_SOAK_HISTORY") {
         return judge(Path::new(&path));
     }
@@ -53,22 +53,24 @@ fn soak_on(store: Store) -> anyhow::Result<()> {
     let pace = number("HUB_SOAK_PACE_MS")?.map_or(sizes.soak_pace, Duration::from_millis);
     anyhow::ensure!(duration < sizes.limit, "a scenario must end within {:?}", sizes.limit);
 
-    let name = format!("soak-{}-{seed}", store.name());
+    let suffix = if vacuum == Vacuum::HeldBack { "-vacuum" } else { "" };
+    let name = format!("soak-{}{suffix}-{seed}", store.name());
     let plan = Plan::new(seed, duration, store);
-    scenario::run_concurrently(&name, async |dir| Box::pin(soak(dir, &plan, pace)).await).with_context(|| {
-        let (seconds, millis) = (duration.as_secs(), pace.as_millis());
-        format!("HUB_SOAK_SEED={seed} HUB_SOAK_SECONDS={seconds} HUB_SOAK_PACE_MS={millis}")
-    })
+    scenario::run_concurrently(&name, async |dir| Box::pin(soak(dir, &plan, pace, vacuum)).await)
+        .with_context(|| {
+            let (seconds, millis) = (duration.as_secs(), pace.as_millis());
+            format!("HUB_SOAK_SEED={seed} HUB_SOAK_SECONDS={seconds} HUB_SOAK_PACE_MS={millis}")
+        })
 }
 
 fn number(variable: &'static str) -> anyhow::Result<Option<u64>> {
     std::env::var(variable).ok().map(|text| text.parse().context(variable)).transpose()
 }
 
-async fn soak(dir: &TestDir, plan: &Plan, pace: Duration) -> anyhow::Result<()> {
+async fn soak(dir: &TestDir, plan: &Plan, pace: Duration, vacuum: Vacuum) -> anyhow::Result<()> {
     // Beside the folder, which a test that passes removes.
     let path = dir.path().with_extension("jsonl");
-    let mut stage = Stage::start(dir, plan.store).await?;
+    let mut stage = Stage::start(dir, plan.store, vacuum).await?;
     let world = World::start(dir, &stage.cluster, Recorder::create(&path)?).await?;
     let long = plan.duration >= LEVELS_OFF_AFTER;
     world.record(Event::Began { seed: plan.seed, nodes: stage::NODES, faults: plan.kinds(), long });
@@ -115,6 +117,7 @@ async fn run(stage: &mut Stage, world: &World, plan: &Plan, pace: Duration) -> a
     ending::await_retention(world, &oldest).await;
     replicas::await_more(stage, world, &comparisons).await;
     ending::record_branches(world, &stage.cluster.client).await?;
+    stage.ensure_vacuum_was_held_back().await?;
     stage.ensure_no_panic()
 }
 
@@ -142,6 +145,11 @@ mod extended {
 
     #[test]
     fn every_promise_holds_on_all_three_servers() -> anyhow::Result<()> {
-        soak_on(Store::Servers)
+        soak_on(Store::Servers, Vacuum::Free)
+    }
+
+    #[test]
+    fn every_promise_holds_while_an_old_transaction_holds_back_vacuum() -> anyhow::Result<()> {
+        soak_on(Store::Servers, Vacuum::HeldBack)
     }
 }

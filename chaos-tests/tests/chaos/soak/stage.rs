@@ -27,20 +27,35 @@ const SETTINGS: [&str; 5] = [
     "limits.caller_per_second=100000",
 ];
 
+/// Whether PostgreSQL can remove dead rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Vacuum {
+    Free,
+    /// By a prepared transaction, which outlives the restarts of the server, unlike a session.
+    HeldBack,
+}
+
 pub(super) struct Stage {
     pub(super) cluster: Cluster,
     /// One for each node.
     pub(super) proxies: Vec<FaultProxy>,
     pub(super) servers: Option<Servers>,
     postgres_proxy: Option<FaultProxy>,
+    vacuum: Vacuum,
 }
 
 impl Stage {
-    pub(super) async fn start(dir: &TestDir, store: Store) -> anyhow::Result<Self> {
+    pub(super) async fn start(dir: &TestDir, store: Store, vacuum: Vacuum) -> anyhow::Result<Self> {
         let servers = match store {
             Store::BuiltIn => None,
             Store::Servers => Some(Box::pin(Servers::launch(ServerSet::Everything)).await?),
         };
+
+        if let (Some(Servers { postgres, .. }), Vacuum::HeldBack) = (&servers, vacuum) {
+            postgres.sql("ALTER SYSTEM SET max_prepared_transactions = 1").await?;
+            postgres.restart().await?;
+            postgres.sql("BEGIN; SELECT txid_current(); PREPARE TRANSACTION 'forgotten'").await?;
+        }
 
         let (postgres_proxy, database_url) = servers
             .as_ref()
@@ -63,7 +78,7 @@ impl Stage {
             nodes.push(node);
             proxies.push(proxy);
         }
-        Ok(Self { cluster: Cluster::from_nodes(nodes).await?, proxies, servers, postgres_proxy })
+        Ok(Self { cluster: Cluster::from_nodes(nodes).await?, proxies, servers, postgres_proxy, vacuum })
     }
 
     pub(super) fn postgres_proxy(&self) -> anyhow::Result<&FaultProxy> {
@@ -97,6 +112,15 @@ impl Stage {
             Ok((self.cluster.view(0).await?.nodes.len() == NODES).then_some(()))
         })
         .await
+    }
+
+    /// Proves that the transaction has become old enough for the nodes to use floors.
+    pub(super) async fn ensure_vacuum_was_held_back(&self) -> anyhow::Result<()> {
+        if let (Some(servers), Vacuum::HeldBack) = (&self.servers, self.vacuum) {
+            let age = servers.postgres.sql("SELECT age(transaction) FROM pg_prepared_xacts").await?;
+            anyhow::ensure!(age.parse::<u64>()? > 2_000, "vacuum was held back by only {age} transactions");
+        }
+        Ok(())
     }
 
     pub(super) fn ensure_no_panic(&self) -> anyhow::Result<()> {

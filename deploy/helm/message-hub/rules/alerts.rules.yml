@@ -35,7 +35,7 @@ groups:
           summary: "{{ $labels.instance }} takes no traffic: its check `{{ $labels.check }}` fails"
 
       - alert: MessageHubNodeDegraded
-        expr: hub_check_status{check!~"clock|disk|replicas|replication"} == 1
+        expr: hub_check_status{check!~"clock|disk|replicas|replication|vacuum"} == 1
         for: 30m
         labels:
           severity: warning

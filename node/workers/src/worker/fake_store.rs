@@ -76,7 +76,7 @@ impl FakeStore {
 
 #[async_trait]
 impl BackfillStore for FakeStore {
-    async fn record_copy(&self, _: MessageId, _: &ServiceName, _: Instant) -> Result<(), StoreError> {
+    async fn record_copies(&self, _: &[MessageId], _: &ServiceName, _: Instant) -> Result<(), StoreError> {
         panic!("backfills are tested over the embedded store")
     }
 

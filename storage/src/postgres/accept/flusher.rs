@@ -16,6 +16,7 @@ use super::batch::{Batch, PendingRow, RowOutcome};
 use super::queue::WriteUnit;
 use super::{dedup, statement, unstorable};
 use crate::postgres::error::PgError;
+use crate::postgres::floors::QueuePosition;
 use crate::postgres::inner::Inner;
 use crate::postgres::load::{Arrivals, Load};
 use crate::postgres::session::{Isolation, Purpose};
@@ -53,6 +54,7 @@ async fn flush(inner: &Inner, units: Vec<WriteUnit>) {
     if written.is_err() || refused {
         abandon(inner, &mut batch, started, unknown);
     } else {
+        lower_floors(inner, &batch, started);
         dispatch_committed(inner, &mut batch, started);
         publish_dead_letters(inner, &batch);
     }
@@ -182,6 +184,9 @@ async fn write(inner: &Inner, batch: &mut Batch, deadline: Instant) -> Result<()
                 PgError::Rejected { .. } if fault.is_data_exception() => {
                     return Err(StoreError::Unavailable { reason: fault.to_string(), retryable: false });
                 }
+                // The queued units have deadlines of their own.
+                PgError::Unreachable(_)
+                    if inner.ports.clock.instant() >= deadline && inner.work.fail_fast_error().is_none() => {}
                 PgError::Unreachable(_) | PgError::Blocked(_) | PgError::Rejected { .. } => {
                     reject_queued(inner, &fault);
                 }
@@ -369,6 +374,25 @@ fn publish_dead_letters(inner: &Inner, batch: &Batch) {
             reason: DeadReason::BacklogFull,
         }]);
     }
+}
+
+/// A message with an ordering key joins its queue only when it is promoted.
+fn lower_floors(inner: &Inner, batch: &Batch, started: Timestamp) {
+    if !inner.floors.is_enabled() {
+        return;
+    }
+
+    let waits = |row: &&PendingRow| row.lease.is_none() && row.message.ordering_key.is_none();
+    let positions = batch.rows.iter().filter(waits).map(|PendingRow { message, virtual_time, .. }| {
+        let due = inner.loads.database_time(message.deliver_at.unwrap_or(started));
+        QueuePosition {
+            target: message.target.clone(),
+            priority: message.priority,
+            due: virtual_time.map_or(due, |at| at.min(due)),
+            id: message.id,
+        }
+    });
+    inner.floors.lower(positions.collect::<Vec<_>>());
 }
 
 /// Passes committed messages to the dispatcher or the broker. The others wait.

@@ -2,30 +2,31 @@
 -- first, but a message rises by one priority for each $6 milliseconds that it waits (`aging` in the core has the full rule).
 -- Walks the index for each target and priority separately, so that it reads no messages that are not due yet.
 -- Claims at most $7 bytes, but always one message. A target gets no more once it has reached its bytes in $8, and the claim ends
--- once it has reached $9.
+-- once it has reached $9. $10 are the floors.
 WITH moment AS MATERIALIZED (SELECT hub_now() AS now, $6::int8 * interval '1 millisecond' AS lift),
 wants AS MATERIALIZED (
     SELECT * FROM unnest($1::text[], $2::int8[], $3::int8[], $8::int8[]) WITH ORDINALITY AS w(target, wanted, lease, max_bytes, ordinal)
 ),
 -- Higher priorities have a head start: their first message counts as if it had become due that much earlier.
 firsts AS MATERIALIZED (
-    SELECT w.ordinal, level.priority, level.priority * m.lift AS head_start, f.due - level.priority * m.lift AS start
+    SELECT w.ordinal, level.priority, level.priority * m.lift AS head_start, f.due - level.priority * m.lift AS start, f.due, f.id
     FROM wants w CROSS JOIN moment m CROSS JOIN generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (
-        SELECT d.due FROM deliveries d
+        SELECT d.due, d.id FROM deliveries d
         WHERE d.target = w.target AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' AND d.due <= m.now
-            AND (d.expires_at IS NULL OR d.expires_at > m.now)
-        ORDER BY d.due LIMIT 1
+            AND (d.expires_at IS NULL OR d.expires_at > m.now) AND {above_floor}
+        ORDER BY d.due, d.id LIMIT 1
     ) AS f
 ),
 turns AS MATERIALIZED (
-    SELECT ordinal, priority, row_number() OVER line AS turn,
+    SELECT ordinal, priority, due, id, row_number() OVER line AS turn,
         coalesce(lead(start) OVER line + head_start + interval '1 microsecond', 'infinity') AS until
     FROM firsts WINDOW line AS (PARTITION BY ordinal ORDER BY start, priority DESC)
 ),
 stretches AS MATERIALIZED (
-    SELECT ordinal, priority, turn, '-infinity'::timestamptz AS since, until FROM turns
+    SELECT ordinal, priority, turn, due AS since, id AS since_id, until FROM turns
     UNION ALL
-    SELECT ordinal, priority, 20 - priority, until, 'infinity' FROM turns CROSS JOIN moment m WHERE until <= m.now
+    SELECT ordinal, priority, 20 - priority, until, '00000000-0000-0000-0000-000000000000', 'infinity'
+    FROM turns CROSS JOIN moment m WHERE until <= m.now
 ),
 picked AS MATERIALIZED (
     SELECT p.id, p.bytes, w.lease, w.ordinal, row_number() OVER running AS rank, sum(p.bytes) OVER running AS total_bytes
@@ -34,7 +35,8 @@ picked AS MATERIALIZED (
         FROM (SELECT * FROM stretches WHERE ordinal = w.ordinal ORDER BY turn) AS s CROSS JOIN LATERAL (
             SELECT d.id, d.bytes FROM deliveries d
             WHERE d.target = w.target AND d.priority = s.priority AND d.owner IS NULL AND d.due > '-infinity' AND d.due <= m.now
-                AND d.due >= s.since AND d.due < s.until AND (d.expires_at IS NULL OR d.expires_at > m.now)
+                AND d.due >= s.since AND (d.due, d.id) >= (s.since, s.since_id) AND d.due < s.until
+                AND (d.expires_at IS NULL OR d.expires_at > m.now)
             ORDER BY d.due, d.id LIMIT w.wanted
             FOR UPDATE SKIP LOCKED
         ) AS x

@@ -1,9 +1,11 @@
 -- The earliest due time of each target with waiting messages (one index lookup for each priority), and the time when the
 -- first lease ends. Both come with the current time. Rows behind the head of an ordering key are due in the year 9999.
+-- $1 is the floor of the leases, and $2 are those of the queues.
 SELECT hub_millis(hub_now()) AS now, b.target, (
     SELECT hub_millis(min(x.due)) FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (
         SELECT d.due FROM deliveries d
         WHERE d.target = b.target AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' AND d.due < '9999-01-01'
+            AND {above_floor}
         ORDER BY d.due LIMIT 1
     ) AS x) AS at
 FROM (SELECT target FROM backlog GROUP BY target HAVING sum(depth) > sum(in_flight)) AS b

@@ -40,5 +40,5 @@ counted AS (
         touched_at = excluded.touched_at
 )
 SELECT g.id, g.target, g.priority, g.bytes, g.reason IS NOT NULL AS dropped, g.ordering_key IS NOT NULL AS has_ordering_key,
-    hub_millis(greatest(g.deliver_at, m.now)) - hub_millis(m.now) AS wait
+    hub_millis(greatest(g.deliver_at, m.now)) AS due, hub_millis(greatest(g.deliver_at, m.now)) - hub_millis(m.now) AS wait
 FROM gone g CROSS JOIN moment m

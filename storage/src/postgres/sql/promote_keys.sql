@@ -1,5 +1,5 @@
 -- A part of `promote.sql` and `finish.sql`. Gives a head to each key in `headless` that has no lock, and lists those in `promoted`.
--- `publish_lease` is as `$3` in `end_hold.sql`.
+-- `publish_lease` is as `$3` in `end_hold.sql`. For `above_floor`, see `floors`.
 picked AS MATERIALIZED (
     SELECT (SELECT d.id FROM deliveries d
             WHERE d.target = k.target AND d.ordering_key = k.ordering_key AND d.own_due IS NOT NULL ORDER BY d.place LIMIT 1) AS id
@@ -12,7 +12,9 @@ fronts AS MATERIALIZED (
     SELECT t.target, least(m.now, (
         SELECT min(f.due) FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (
             SELECT d.due FROM deliveries d
-            WHERE d.target = t.target AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' ORDER BY d.due LIMIT 1
+            WHERE d.target = t.target AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' AND d.due <= m.now
+                AND {above_floor}
+            ORDER BY d.due LIMIT 1
         ) AS f
     )) AS due
     FROM (SELECT DISTINCT target FROM headless) AS t CROSS JOIN moment m
@@ -23,5 +25,5 @@ promoted AS (
         own_due = NULL,
         publish_after = CASE WHEN d.own_due <= m.now THEN m.now + {publish_lease}::int8 * interval '1 millisecond' END
     FROM picked p CROSS JOIN moment m WHERE d.id = ANY (ARRAY[p.id])
-    RETURNING d.id, d.target, d.priority, hub_millis(d.due) - hub_millis(m.now) AS wait
+    RETURNING d.id, d.target, d.priority, hub_millis(d.due) AS due, hub_millis(d.due) - hub_millis(m.now) AS wait
 )

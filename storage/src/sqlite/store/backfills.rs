@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use async_trait::async_trait;
+use futures::future::try_join_all;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::port::{BackfillStore, HeldCopy, HoldResolution, StoreError, SubscriptionId, TransactionStore};
 
@@ -11,17 +12,20 @@ use crate::sqlite::command::{Command, Reply};
 
 #[async_trait]
 impl BackfillStore for Store {
-    async fn record_copy(
+    async fn record_copies(
         &self,
-        publication: MessageId,
+        publications: &[MessageId],
         subscriber: &ServiceName,
         deadline: Instant,
     ) -> Result<(), StoreError> {
-        let command = Command::RecordCopy { publication, subscriber: subscriber.clone() };
-        match self.inner.propose(command, deadline).await? {
-            Reply::Settled(_) => Ok(()),
-            other => Err(unexpected_reply(&other)),
-        }
+        let record = |publication| async move {
+            let command = Command::RecordCopy { publication, subscriber: subscriber.clone() };
+            match self.inner.propose(command, deadline).await? {
+                Reply::Settled(_) => Ok(()),
+                other => Err(unexpected_reply(&other)),
+            }
+        };
+        try_join_all(publications.iter().copied().map(record)).await.map(drop)
     }
 
     async fn held_copies(

@@ -208,6 +208,26 @@ impl MessageStore for Store {
         Ok(ports.reader.record(id).await?)
     }
 
+    async fn get_many(
+        &self,
+        ids: &[MessageId],
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Vec<Result<Option<Record>, StoreError>> {
+        if consistency == Consistency::Linearizable
+            && let Err(error) = self.inner.ports.replicator.read_barrier(deadline).await
+        {
+            return vec![Err(read_error(error)); ids.len()];
+        }
+
+        // In turn, so that users' reads find a free connection.
+        let mut records = Vec::new();
+        for id in ids {
+            records.push(self.get(*id, Consistency::Stale, deadline).await);
+        }
+        records
+    }
+
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError> {
         Ok(self.inner.ports.reader.list(filter, after, limit).await?)
     }
@@ -236,6 +256,15 @@ impl MessageStore for Store {
         }
     }
 
+    /// The group writes commands that arrive together as one entry.
+    async fn cancel_many(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Vec<Result<CancelOutcome, StoreError>> {
+        join_all(ids.iter().map(|id| self.cancel(*id, deadline))).await
+    }
+
     async fn cancel_untried(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
         match self.inner.propose(Command::CancelUntried(id), deadline).await? {
             Reply::Cancelled(outcome) => Ok(outcome),
@@ -250,11 +279,27 @@ impl MessageStore for Store {
         }
     }
 
+    async fn replay_many(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Vec<Result<DeadLetterOutcome, StoreError>> {
+        join_all(ids.iter().map(|id| self.replay(*id, deadline))).await
+    }
+
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         match self.inner.propose(Command::Discard(id), deadline).await? {
             Reply::DeadLetter(outcome) => Ok(outcome),
             other => Err(unexpected_reply(&other)),
         }
+    }
+
+    async fn discard_many(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Vec<Result<DeadLetterOutcome, StoreError>> {
+        join_all(ids.iter().map(|id| self.discard(*id, deadline))).await
     }
 
     async fn erase(&self, erasure: Erasure, deadline: Instant) -> Result<Vec<Option<Status>>, StoreError> {

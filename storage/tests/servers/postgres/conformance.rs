@@ -9,14 +9,25 @@ use hub_storage::suite::{self, BACKLOG, Harness, ManualClock, database_clock_hoo
 use hub_test_servers::{Kind, Server};
 
 use super::harness::{Node, TestDatabase, deadline};
+use super::old_snapshot::hold_snapshot;
 
-async fn run_case(number: usize, tables: &TestDatabase, case: &suite::Case) {
+#[derive(Clone, Copy)]
+enum Vacuum {
+    Free,
+    HeldBack,
+}
+
+async fn run_case(number: usize, tables: &TestDatabase, case: &suite::Case, vacuum: Vacuum) {
     let db = tables.clone_schema(number).await;
     let clock = Arc::new(ManualClock::default());
     let node = Node::start_with(&db.url, 1, clock.clone(), |options| {
         options.backlog = BACKLOG.into();
         options.scheduled_limit = hub_storage::suite::scheduled_limit();
     });
+    let _holder = match vacuum {
+        Vacuum::Free => None,
+        Vacuum::HeldBack => Some(hold_snapshot(&db, &[&node]).await),
+    };
     let store = Arc::new(node.store.clone());
     let harness = Harness {
         store: store.clone(),
@@ -39,10 +50,10 @@ async fn run_case(number: usize, tables: &TestDatabase, case: &suite::Case) {
     }
 }
 
-async fn run_all_cases(tables: TestDatabase) {
+async fn run_all_cases(tables: TestDatabase, vacuum: Vacuum) {
     let cases = suite::cases();
     make_partitions(tables.connect().await).await.unwrap();
-    let runs = cases.iter().enumerate().map(|(number, case)| run_case(number, &tables, case));
+    let runs = cases.iter().enumerate().map(|(number, case)| run_case(number, &tables, case, vacuum));
     stream::iter(runs).buffer_unordered(suite::MAX_CONCURRENT_CASES).collect::<()>().await;
     println!("{} cases of the message store on PostgreSQL", cases.len());
 }
@@ -52,7 +63,12 @@ mod extended {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn postgres_passes_every_case() {
-        run_all_cases(TestDatabase::with_manual_clock().await).await;
+        run_all_cases(TestDatabase::with_manual_clock().await, Vacuum::Free).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn postgres_passes_every_case_behind_an_old_snapshot() {
+        run_all_cases(TestDatabase::with_manual_clock().await, Vacuum::HeldBack).await;
     }
 }
 
@@ -74,6 +90,6 @@ mod exclusive {
         let tables = TestDatabase { url: server.url() };
         prepare(tables.secret(), deadline()).await.unwrap();
         tables.sql(suite::INSTALL_MANUAL_CLOCK).await;
-        run_all_cases(tables).await;
+        run_all_cases(tables, Vacuum::Free).await;
     }
 }

@@ -23,7 +23,7 @@ use super::multi_node::delivered;
 use super::proxy::Proxy;
 
 /// With the end of the query, so that `READ COMMITTED` does not match.
-const COMMIT: &str = "COMMIT\0";
+pub(super) const COMMIT: &str = "COMMIT\0";
 
 const KILL: &str = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity \
      WHERE datname = current_database() AND application_name = 'message-hub'";
@@ -84,7 +84,7 @@ async fn killed_connections_lose_and_double_nothing() {
 }
 
 /// Starts a node behind a proxy, with one flusher whose connection has already prepared the statement.
-async fn behind_proxy() -> (TestDatabase, Proxy, Node) {
+pub(super) async fn behind_proxy() -> (TestDatabase, Proxy, Node) {
     behind_proxy_with(None).await
 }
 

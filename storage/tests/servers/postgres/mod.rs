@@ -3,6 +3,7 @@
 
 mod blocked_writes;
 mod breaker_projection;
+mod bulk;
 mod clock_skew;
 mod conformance;
 mod connections;
@@ -12,6 +13,7 @@ mod harness;
 mod markers;
 mod migrations;
 mod multi_node;
+mod old_snapshot;
 mod ordering;
 mod partitions;
 mod plans;
@@ -22,4 +24,3 @@ mod sessions;
 mod setup;
 mod store_copy;
 mod transaction_projection;
-mod vacuum_lag;

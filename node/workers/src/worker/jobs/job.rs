@@ -10,11 +10,14 @@ use hub_core::id::{MessageId, RequestId};
 use hub_core::job::{Action, Job, JobCounts, JobCursor, JobId, JobList, JobProgress};
 use hub_core::message::{Filter, Record, Status};
 use hub_core::port::{Consistency, StoreError, Submitted};
+use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use super::Ports;
+use super::batch::BatchRunner;
 use super::next_page::{NextPage, PageReader};
-use super::page::{Pacer, PageRunner};
+use super::pacer::Pacer;
+use super::page::PageRunner;
 use crate::worker::failure_log::log_failure;
 
 /// How long after a page was noted its messages may be worked on. Most pages take a second.
@@ -33,6 +36,7 @@ pub(super) const MAX_PAGE_SIZE: u32 = 1_000;
 /// Works on a job until it has ended.
 pub(super) struct JobRunner<'a> {
     ports: &'a Ports,
+    turn: &'a Mutex<()>,
     term: u64,
     id: JobId,
     per_second: u32,
@@ -47,8 +51,8 @@ struct PageLease {
 }
 
 impl<'a> JobRunner<'a> {
-    pub(super) fn new(ports: &'a Ports, term: u64, job: &Job) -> Self {
-        Self { ports, term, id: job.id, per_second: job.spec.per_second }
+    pub(super) fn new(ports: &'a Ports, turn: &'a Mutex<()>, term: u64, job: &Job) -> Self {
+        Self { ports, turn, term, id: job.id, per_second: job.spec.per_second }
     }
 
     pub(super) async fn run(&self) {
@@ -136,13 +140,13 @@ impl<'a> JobRunner<'a> {
             return Ok(Some(JobProgress { unfinished: job.page.to_vec(), ..blank }));
         };
         let sequences = reader.sequences(job).await?;
-        let page = PageRunner {
+        let batches = BatchRunner {
             ports: self.ports,
             job,
             is_indeterminate: lease.is_indeterminate,
             deadline: at + PAGE_LEASE,
         };
-        let (counts, unfinished) = page.process(sequences, pacer).await;
+        let (counts, unfinished) = PageRunner { batches, turn: self.turn }.process(sequences, pacer).await;
         let at = self.ports.clock.now();
         let worked = JobProgress { at, counts, unfinished, ..blank };
         if !worked.unfinished.is_empty() {

@@ -1,18 +1,20 @@
 //! Bulk jobs: the node that leads `control` carries them out.
 //!
 //! This file starts and ends that work. `job` works on one job during one term, `next_page` chooses the
-//! messages of a page, `page` works on them, and `budget` says how many more messages fit into a target's
-//! backlog. `held_copies` releases what has waited for a backfill. The control state says how far each job
-//! has come: see [`hub_core::job`].
+//! messages of a page, and `budget` says how many more fit into a target's backlog. `page` splits a page into
+//! batches as `pacer` says, and `batch` applies the action to one. `held_copies` releases what has waited for
+//! a backfill. The control state says how far each job has come: see [`hub_core::job`].
 
 #[cfg(test)]
 mod backfill_tests;
+mod batch;
 mod budget;
 mod held_copies;
 mod job;
 mod next_page;
 #[cfg(test)]
 mod order_tests;
+mod pacer;
 mod page;
 #[cfg(test)]
 mod tests;
@@ -32,7 +34,7 @@ use hub_core::port::{
 };
 use hub_core::reloadable::Reloadable;
 use hub_core::stats::Recorder;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 use self::job::{CALL_TIMEOUT, JobRunner};
 use crate::control_port::LeaderView;
@@ -116,6 +118,7 @@ impl JobScheduler {
     /// Works on all jobs at once. Returns when the node ends.
     async fn lead(&self, term: u64) {
         let mut state = self.ports.state.clone();
+        let turn = Mutex::new(());
         let mut busy = BTreeSet::new();
         let mut work = FuturesUnordered::new();
         loop {
@@ -126,7 +129,7 @@ impl JobScheduler {
             for job in now.jobs.running().filter(|job| may_run(&job.spec)) {
                 let id = job.id;
                 if busy.insert(id) {
-                    let runner = JobRunner::new(&self.ports, term, job);
+                    let runner = JobRunner::new(&self.ports, &turn, term, job);
                     work.push(async move {
                         runner.run().await;
                         id

@@ -92,11 +92,14 @@ impl<'a> PageReader<'a> {
     /// same key share one.
     pub(super) async fn sequences(&mut self, job: &Job) -> Result<Vec<Vec<JobItem>>, StoreError> {
         let is_ordered = job.spec.action.fills_backlog() || job.spec.action == Action::Cancel;
+        if is_ordered {
+            self.read_missing_keys(job).await?;
+        }
+
         let mut sequences = Vec::new();
         let mut by_key: HashMap<TargetKey, Vec<JobItem>> = HashMap::new();
         for item in job.page.iter().copied() {
-            let key = if is_ordered { self.key_of(item.id).await? } else { None };
-            match key {
+            match self.keys.get(&item.id).filter(|_| is_ordered).cloned().flatten() {
                 Some(key) => by_key.entry(key).or_default().push(item),
                 None => sequences.push(vec![item]),
             }
@@ -106,18 +109,23 @@ impl<'a> PageReader<'a> {
     }
 
     /// Asks the store if an earlier leader has read the page.
-    async fn key_of(&mut self, id: MessageId) -> Result<Option<TargetKey>, StoreError> {
-        if let Some(key) = self.keys.get(&id) {
-            return Ok(key.clone());
+    async fn read_missing_keys(&mut self, job: &Job) -> Result<(), StoreError> {
+        let ids: Vec<_> =
+            job.page.iter().map(|item| item.id).filter(|id| !self.keys.contains_key(id)).collect();
+        if ids.is_empty() {
+            return Ok(());
         }
 
-        let deadline = self.ports.deadline();
-        let key = match self.ports.store.get(id, Consistency::Stale, deadline).await {
-            // The work on it reports that.
-            Err(StoreError::Corrupt(_)) => None,
-            found => found?.and_then(|record| target_key(&record.message)),
-        };
-        Ok(self.keys.entry(id).or_insert(key).clone())
+        let records = self.ports.store.get_many(&ids, Consistency::Stale, self.ports.deadline()).await;
+        for (id, record) in ids.into_iter().zip(records) {
+            let key = match record {
+                // The work on it reports that.
+                Err(StoreError::Corrupt(_)) => None,
+                found => found?.and_then(|record| target_key(&record.message)),
+            };
+            self.keys.insert(id, key);
+        }
+        Ok(())
     }
 
     /// Reads the page that follows the job's current one.

@@ -1,0 +1,158 @@
+//! The store behind an old snapshot, which keeps the server from removing dead rows.
+
+use std::time::Duration;
+
+use hub_core::delivery::{SettleOutcome, Settlement};
+use hub_core::port::DeliveryQueue;
+use hub_storage::postgres::internals::{self, OLDEST_SNAPSHOT, VACUUM_LAG};
+use hub_test_servers::{Kind, Namespace};
+use serde_json::Value;
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, raw_sql};
+
+use super::harness::{Node, TestDatabase, deadline, wait_until};
+use super::ordering::deliver_head;
+
+const USE_TRANSACTION_IDS: &str =
+    "DO $$ BEGIN FOR i IN 1..1000 LOOP PERFORM txid_current(); COMMIT; END LOOP; END $$";
+/// Leaves dead rows at the front of the queue.
+const END_MESSAGES: &str = "INSERT INTO deliveries (id, target, priority, status, created_at, due, ends_at) \
+     SELECT gen_random_uuid(), 'target', 4, 'pending', now(), now() - n * interval '1 s', now() + interval '1 day' \
+     FROM generate_series(60, 20000) n; \
+     DELETE FROM deliveries WHERE due < now() - interval '59 s'";
+
+/// Holds a snapshot until the connection is dropped. Returns once these nodes use floors.
+pub(super) async fn hold_snapshot(db: &TestDatabase, nodes: &[&Node]) -> PgConnection {
+    let mut holder = db.connect().await;
+    holder.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
+    db.sql(USE_TRANSACTION_IDS).await;
+
+    for node in nodes {
+        wait_until("the node has floors", || async { internals::floors(&node.store).is_some() }).await;
+    }
+    holder
+}
+
+/// How many blocks a statement reads. It is rolled back.
+async fn blocks_read(db: &TestDatabase, name: &str, arguments: &str) -> u64 {
+    let (_, statement) = internals::statements().into_iter().find(|(other, _)| *other == name).unwrap();
+    let mut connection = db.connect().await;
+    let prepare = format!("{}; PREPARE it AS {statement}", internals::session_settings());
+    connection.execute(raw_sql(AssertSqlSafe(prepare))).await.unwrap();
+
+    // The first run also reads the catalog.
+    let mut plan = Value::Null;
+    for _ in 0..2 {
+        let explain =
+            format!("BEGIN; EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) EXECUTE it ({arguments}); ROLLBACK");
+        plan = connection.fetch_all(raw_sql(AssertSqlSafe(explain))).await.unwrap()[0].get(0);
+    }
+    ["Shared Hit Blocks", "Shared Read Blocks"].iter().map(|key| plan[0]["Plan"][key].as_u64().unwrap()).sum()
+}
+
+async fn lag(connection: &mut PgConnection) -> i64 {
+    sqlx::query_scalar(VACUUM_LAG).fetch_one(connection).await.unwrap()
+}
+
+#[tokio::test]
+async fn an_open_transaction_holds_back_vacuum_until_it_ends() {
+    let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
+    let mut forgotten = PgConnection::connect(namespace.url()).await.unwrap();
+    let mut other = PgConnection::connect(namespace.url()).await.unwrap();
+    for begin in ["BEGIN; SELECT txid_current()", "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1"] {
+        assert_eq!(lag(&mut other).await, 0);
+        forgotten.execute(begin).await.unwrap();
+        for _ in 0..10 {
+            other.execute("SELECT txid_current()").await.unwrap();
+        }
+        assert!(lag(&mut other).await >= 10, "{begin}");
+        forgotten.execute("ROLLBACK").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_holder_of_the_oldest_snapshot_is_named_with_its_program() {
+    let db = TestDatabase::empty().await;
+    let mut holder = db.connect().await;
+    holder.execute("SET application_name = 'pg_dump'").await.unwrap();
+    let pid: i32 = holder.fetch_one("SELECT pg_backend_pid()").await.unwrap().get(0);
+    holder.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
+
+    let named: String = db.connect().await.fetch_one(OLDEST_SNAPSHOT).await.unwrap().get(0);
+
+    assert!(named.starts_with(&format!("session {pid} of ")) && named.ends_with("(pg_dump)"), "{named}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn claims_and_polls_skip_the_dead_rows_of_ended_messages() {
+    let db = TestDatabase::migrated().await;
+    let node = Node::start(&db.url, 1);
+    let _holder = hold_snapshot(&db, &[&node]).await;
+    let waiting = node.accept(node.message("target")).await.unwrap().id;
+    db.sql(END_MESSAGES).await;
+
+    let floors = format!("'{}'", internals::floors(&node.store).unwrap());
+    for (name, arguments) in [
+        ("claim", "'{target}', '{1}', '{1000}', 1, 1, 60000, 1000, '{1000}', 1000"),
+        ("due", "0"),
+        ("loads", "'{target}'"),
+        ("take parked", "'target', 1, 1000, 60000"),
+    ] {
+        let from_the_start = blocks_read(&db, name, &format!("{arguments}, NULL")).await;
+        let from_the_floors = blocks_read(&db, name, &format!("{arguments}, {floors}")).await;
+        assert!(from_the_floors * 3 < from_the_start, "{name}: {from_the_floors} of {from_the_start} blocks");
+    }
+
+    deliver_head(&node, waiting).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_that_a_dead_node_has_put_below_the_floor_is_delivered() {
+    let db = TestDatabase::migrated().await;
+    let (node, other) = (Node::start(&db.url, 1), Node::start(&db.url, 2));
+    let _holder = hold_snapshot(&db, &[&node]).await;
+    let id = other.accept(other.message("target")).await.unwrap().id;
+    let claim = other.claim("target", 1).await.remove(0).claim;
+
+    let retry =
+        SettleOutcome::RetryAt { at: other.clock.now().plus(Duration::from_secs(3_600)), counted: true };
+    other.store.settle(vec![Settlement::without_attempt(claim, retry)], deadline()).await.unwrap();
+    other.stop().await;
+    db.sql("UPDATE deliveries SET due = now() - interval '1 minute'").await;
+
+    deliver_head(&node, id).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_goes_on_after_a_commit_whose_mark_is_below_the_floor() {
+    let db = TestDatabase::migrated().await;
+    let node = Node::start(&db.url, 1);
+    let _holder = hold_snapshot(&db, &[&node]).await;
+    let send = async |key| node.accept(node.keyed_message(key)).await.unwrap().id;
+    let [head, next] = [send("slow").await, send("slow").await];
+
+    let mut late = db.connect().await;
+    late.execute(AssertSqlSafe(format!("BEGIN; DELETE FROM deliveries WHERE id = '{head}'"))).await.unwrap();
+    let mark: i64 = late.fetch_one("SELECT max(id) FROM key_marks").await.unwrap().get(0);
+    wait_until("the floor has passed the mark", || async {
+        deliver_head(&node, send("other").await).await;
+        internals::first_mark(&node.store) > mark
+    })
+    .await;
+    late.execute("COMMIT").await.unwrap();
+
+    deliver_head(&node, next).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_floors_end_with_the_snapshot() {
+    let db = TestDatabase::migrated().await;
+    let node = Node::start(&db.url, 1);
+
+    hold_snapshot(&db, &[&node]).await.close().await.unwrap();
+
+    wait_until("the node has no floors", || async { internals::floors(&node.store).is_none() }).await;
+    node.stop().await;
+}
