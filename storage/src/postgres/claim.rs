@@ -332,23 +332,35 @@ fn read_claimed(row: &PgRow, lease_end: Timestamp) -> Result<Claimed, PgError> {
     Ok(Claimed { claim, message, retry_count: row::count(row, "retry_count")?, last_error })
 }
 
+/// Which leases a search for due messages looks at.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Leases {
+    All,
+    /// Behind an old snapshot, this skips the rows of all messages that were settled within their lease.
+    Expired,
+}
+
 /// Returns the targets with due messages, and when the next message becomes due, by this node's clock.
 pub(super) async fn due(
     inner: &Inner,
+    leases: Leases,
     deadline: Instant,
 ) -> Result<(Vec<ServiceName>, Option<Timestamp>), PgError> {
     expire_leases(inner, deadline).await?;
-    let mut scan = scan_due(inner, deadline).await?;
+    let mut scan = scan_due(inner, leases, deadline).await?;
     if scan.has_expired_lease {
         inner.lease_scanner.reset_interval();
         expire_leases(inner, deadline).await?;
-        scan = scan_due(inner, deadline).await?;
+        scan = scan_due(inner, leases, deadline).await?;
     }
     Ok((scan.due.into_iter().collect(), scan.next))
 }
 
-fn due_query(inner: &Inner) -> PgQuery {
-    sqlx::query(DUE.as_str()).bind(inner.lease_scanner.floor()).bind(inner.floors.to_json())
+fn due_query(inner: &Inner, leases: Leases) -> PgQuery {
+    sqlx::query(DUE.as_str())
+        .bind(inner.lease_scanner.floor())
+        .bind(inner.floors.to_json())
+        .bind(leases == Leases::All)
 }
 
 /// Returns how long the first due message of each target has been waiting.
@@ -356,7 +368,9 @@ pub(super) async fn queue_delays(
     inner: &Inner,
     deadline: Instant,
 ) -> Result<Vec<(ServiceName, Duration)>, PgError> {
-    let rows = inner.reads.read("looking for the first waiting messages", deadline, || due_query(inner));
+    let rows = inner
+        .reads
+        .read("looking for the first waiting messages", deadline, || due_query(inner, Leases::Expired));
     let mut waits = Vec::new();
     for row in &rows.await? {
         let is_lease = row::get::<Option<&str>>(row, "target")?.is_none();
@@ -378,9 +392,9 @@ struct DueScan {
     has_expired_lease: bool,
 }
 
-async fn scan_due(inner: &Inner, deadline: Instant) -> Result<DueScan, PgError> {
+async fn scan_due(inner: &Inner, leases: Leases, deadline: Instant) -> Result<DueScan, PgError> {
     let now = inner.ports.clock.now();
-    let rows = inner.work.read("looking for due messages", deadline, || due_query(inner)).await?;
+    let rows = inner.work.read("looking for due messages", deadline, || due_query(inner, leases)).await?;
     let mut scan = DueScan::default();
     for row in &rows {
         let database_now = row::time(row, "now")?;

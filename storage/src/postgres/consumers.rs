@@ -141,7 +141,9 @@ impl ConsumerQueue for Store {
     }
 
     async fn due_targets(&self) -> Result<Vec<ServiceName>, StoreError> {
-        Ok(self.due().await?.0)
+        let inner = self.inner();
+        let due = claim::due(inner, claim::Leases::Expired, inner.default_deadline()).await;
+        Ok(due.map_err(PgError::into_read_error)?.0)
     }
 
     async fn statuses(

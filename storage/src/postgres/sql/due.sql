@@ -1,6 +1,6 @@
 -- The earliest due time of each target with waiting messages (one index lookup for each priority), and the time when the
 -- first lease ends. Both come with the current time. Rows behind the head of an ordering key are due in the year 9999.
--- $1 is the floor of the leases, and $2 are those of the queues.
+-- $1 is the floor of the leases, and $2 are those of the queues. Without $3, only a lease that has expired counts.
 SELECT hub_millis(hub_now()) AS now, b.target, (
     SELECT hub_millis(min(x.due)) FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (
         SELECT d.due FROM deliveries d
@@ -12,4 +12,6 @@ FROM (SELECT target FROM backlog GROUP BY target HAVING sum(depth) > sum(in_flig
 UNION ALL
 SELECT hub_millis(hub_now()), NULL, (
     SELECT hub_millis(d.lease_end) FROM deliveries d
-    WHERE d.owner IS NOT NULL AND d.lease_end > '-infinity' AND d.lease_end > hub_time($1) ORDER BY d.lease_end LIMIT 1)
+    WHERE d.owner IS NOT NULL AND d.lease_end > '-infinity' AND d.lease_end > hub_time($1)
+        AND d.lease_end <= CASE WHEN $3::bool THEN 'infinity' ELSE hub_now() END
+    ORDER BY d.lease_end LIMIT 1)

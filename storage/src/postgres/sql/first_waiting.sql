@@ -10,4 +10,6 @@ firsts AS MATERIALIZED (
         ORDER BY d.due, d.id LIMIT 1
     ) AS f
 )
-SELECT hub_millis(m.until) AS until, f.id, f.target, f.priority, hub_millis(f.due) AS due FROM moment m LEFT JOIN firsts f ON true
+-- Rounding a due time up would put its floor above the row.
+SELECT hub_millis(m.until) AS until, f.id, f.target, f.priority, hub_millis(date_trunc('milliseconds', f.due)) AS due
+FROM moment m LEFT JOIN firsts f ON true

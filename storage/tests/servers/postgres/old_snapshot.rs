@@ -92,13 +92,13 @@ async fn claims_and_polls_skip_the_dead_rows_of_ended_messages() {
 
     let floors = format!("'{}'", internals::floors(&node.store).unwrap());
     for (name, arguments) in [
-        ("claim", "'{target}', '{1}', '{1000}', 1, 1, 60000, 1000, '{1000}', 1000"),
-        ("due", "0"),
-        ("loads", "'{target}'"),
-        ("take parked", "'target', 1, 1000, 60000"),
+        ("claim", "'{target}', '{1}', '{1000}', 1, 1, 60000, 1000, '{1000}', 1000, FLOORS"),
+        ("due", "0, FLOORS, true"),
+        ("loads", "'{target}', FLOORS"),
+        ("take parked", "'target', 1, 1000, 60000, FLOORS"),
     ] {
-        let from_the_start = blocks_read(&db, name, &format!("{arguments}, NULL")).await;
-        let from_the_floors = blocks_read(&db, name, &format!("{arguments}, {floors}")).await;
+        let from_the_start = blocks_read(&db, name, &arguments.replace("FLOORS", "NULL")).await;
+        let from_the_floors = blocks_read(&db, name, &arguments.replace("FLOORS", &floors)).await;
         assert!(from_the_floors * 3 < from_the_start, "{name}: {from_the_floors} of {from_the_start} blocks");
     }
 
@@ -118,7 +118,8 @@ async fn a_retry_that_a_dead_node_has_put_below_the_floor_is_delivered() {
         SettleOutcome::RetryAt { at: other.clock.now().plus(Duration::from_secs(3_600)), counted: true };
     other.store.settle(vec![Settlement::without_attempt(claim, retry)], deadline()).await.unwrap();
     other.stop().await;
-    db.sql("UPDATE deliveries SET due = now() - interval '1 minute'").await;
+    // Between two milliseconds, as `now()` in an operator's statement gives it.
+    db.sql("UPDATE deliveries SET due = hub_now() - interval '60.0001 s'").await;
 
     deliver_head(&node, id).await;
     node.stop().await;
