@@ -11,9 +11,9 @@ use hub_core::id::{MessageId, RequestId, ServiceName};
 use hub_core::message::NewMessage;
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, AuditLog, Backups, BreakerPeers, BreakerView, Clock, ClusterControl,
-    Committed, ConsumerQueue, Consumers, DirectDelivery, HealthReports, Heartbeats, IdSource, MessageStore,
-    MessageWatcher, NodeStats, ProposeError, ReadError, Replicator, SharedCache, Span, SpanKind, StoreError,
-    Submitted, Tracer, TransactionNotifier, TransactionStore,
+    Committed, ConsumerQueue, Consumers, CopyBarrier, DirectDelivery, HealthReports, Heartbeats, IdSource,
+    MessageStore, MessageWatcher, NodeStats, ProposeError, ReadError, Replicator, SharedCache, Span,
+    SpanKind, StoreError, Submitted, Tracer, TransactionNotifier, TransactionStore,
 };
 use hub_core::registry::Service;
 use hub_core::reloadable::Reloadable;
@@ -72,6 +72,8 @@ pub struct Ports {
     pub cache: Arc<dyn SharedCache>,
     /// Takes control commands.
     pub control: ControlGroup,
+    /// Tells when the database has a change of the control state.
+    pub control_copy: Arc<dyn CopyBarrier>,
     /// Shows the control state.
     pub view: ControlView,
     /// Shows and operates the cluster.
@@ -119,6 +121,7 @@ pub struct Hub {
     pub(crate) transaction_notifier: Arc<dyn TransactionNotifier>,
     pub(crate) cache: Arc<dyn SharedCache>,
     pub(crate) control: ControlGroup,
+    control_copy: Arc<dyn CopyBarrier>,
     pub(crate) view: StateWatcher,
     pub(crate) cluster: Arc<dyn ClusterControl>,
     pub(crate) health: Arc<dyn HealthReports>,
@@ -170,6 +173,7 @@ impl Hub {
             audit: ports.audit,
             transaction_notifier: ports.transaction_notifier,
             cache: ports.cache,
+            control_copy: ports.control_copy,
             control: ports.control,
             view: StateWatcher::new(ports.view),
             cluster: ports.cluster,
@@ -326,6 +330,16 @@ impl Hub {
         self.with_deadline(deadline, call)
             .await
             .unwrap_or_else(|| Err(StoreError::Unknown("the store did not answer in time".into())))
+    }
+
+    /// Waits until a change of the control state would outlive the loss of all nodes, if a database keeps a
+    /// copy.
+    pub(crate) async fn await_copy(&self, revision: u64) -> Result<(), Problem> {
+        self.with_deadline(self.deadline(), self.control_copy.wait_for(revision)).await.ok_or_else(|| {
+            let detail =
+                "the cluster has stored it, but the database does not have it yet: repeat the request";
+            Problem::new(code::UNKNOWN_OUTCOME, detail).outcome_unknown()
+        })
     }
 
     /// Writes messages of one request to the store.

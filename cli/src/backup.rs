@@ -1,21 +1,29 @@
 //! `backup`: saves the state of a running cluster, checks a backup, and restores one into a folder.
 
+use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use hub_core::error::Code;
+use hub_core::error::{Code, code};
 use hub_core::message::Status;
-use hub_node::backup::{Decoder, Header, Restored, Summary, restore, verify};
+use hub_node::backup::{
+    DatabaseHistory, DatabasePosition, Decoder, Header, Restored, Summary, restore, restore_from_database,
+    verify,
+};
+use hub_node::config::{ServeFlags, file_name};
+use hub_node::database::url_of;
 use hub_node::error::CodedError;
+use hub_node_workers::clock::HubClock;
 use message_hub_client::{Call, Download};
 use serde_json::json;
 
 use super::Failure;
 use super::arg_parsers;
 use super::args::ClientArgs;
+use super::config;
 use super::dev::ShutdownSignal;
 use super::output::{self, Column, Output};
 
@@ -56,14 +64,26 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         scratch: Option<PathBuf>,
     },
-    /// Make a new cluster of one node from a backup. It calls no service before `cluster resume`.
+    /// Make a new cluster of one node from a backup, or from its database. It calls no service before
+    /// `cluster resume`.
     Restore {
         /// The backup; `-` reads standard input.
-        #[arg(value_name = "FILE")]
-        file: PathBuf,
+        #[arg(value_name = "FILE", required_unless_present = "from_database")]
+        file: Option<PathBuf>,
+        /// Use the copy of the control state in PostgreSQL instead of a backup, and fence the old nodes.
+        /// Needs DATABASE_URL and the old SECRET_KEY, set as for `serve`.
+        #[arg(long, conflicts_with = "file")]
+        from_database: bool,
+        /// The database has every write: it is the same server, or was its synchronous standby. Open sagas
+        /// then continue, instead of being stuck. Never use this with a dump.
+        #[arg(long, conflicts_with = "file")]
+        no_lost_writes: bool,
         /// The node's data folder, empty or new.
         #[arg(long, value_name = "DIR")]
         data: PathBuf,
+        /// With --from-database: the node's configuration file [default: message-hub.toml, if it exists]
+        #[arg(long, value_name = "FILE", env = "MESSAGE_HUB_CONFIG", hide_env_values = true, value_parser = file_name())]
+        config: Option<PathBuf>,
     },
 }
 
@@ -114,11 +134,25 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             let summary = verify(&open(&file, &scratch)?, &scratch).await?;
             show(output, &summary)
         }
-        Command::Restore { file, data } => {
+        Command::Restore { file: None, no_lost_writes, data, config, .. } => {
+            let data = arg_parsers::expand_path(&data)?;
+            let config = config::load(&ServeFlags { config, ..ServeFlags::default() })?.config;
+            let url = config.postgres.url.as_ref().map(url_of).ok_or_else(|| {
+                CodedError::new(code::CONFIG, "there is no database to restore from: set DATABASE_URL")
+            })?;
+
+            let history =
+                if no_lost_writes { DatabaseHistory::Complete } else { DatabaseHistory::MayLackWrites };
+            let restored = restore_from_database(url, &config, &data, history, &HubClock::default()).await?;
+            print_restored(&restored, &restored.last_change, &data);
+            Ok(())
+        }
+        Command::Restore { file: Some(file), data, .. } => {
             let file = arg_parsers::expand_path(&file)?;
             let data = arg_parsers::expand_path(&data)?;
-            let restored = restore(&open(&file, &data)?, &data).await?;
-            print_restored(&restored, &data);
+            let (header, restored) = restore(&open(&file, &data)?, &data).await?;
+            print_restored(&restored, &header.at, &data);
+            header.database.iter().for_each(print_database_position);
             Ok(())
         }
     }
@@ -291,12 +325,11 @@ fn show(output: Output, summary: &Summary) -> Result<(), Failure> {
     }
 }
 
-fn print_restored(restored: &Restored, data: &Path) {
-    let Restored { header, cluster, node, open_transactions, open_sagas } = restored;
+fn print_restored(restored: &Restored, as_of: &dyn Display, data: &Path) {
+    let Restored { cluster, node, open_transactions, stuck_sagas, .. } = restored;
     output::note(&format!(
-        "restored the state of {} as node {node} of the new cluster {cluster}\n\
+        "restored the state of {as_of} as node {node} of the new cluster {cluster}\n\
          start it with `message-hub serve --data {}`: it takes messages, but calls no service before `message-hub cluster resume`",
-        header.at,
         hub_types::shell::quote(&data.to_string_lossy()),
     ));
     if *open_transactions > 0 {
@@ -305,22 +338,24 @@ fn print_restored(restored: &Restored, data: &Path) {
              participants, then run `message-hub transactions resume`"
         ));
     }
-    if *open_sagas > 0 {
+    if *stuck_sagas > 0 {
         output::note(&format!(
-            "stuck until you have checked the participants: {}; see `message-hub sagas list`",
-            hub_devtools::pluralize(*open_sagas, "open saga")
+            "stuck until you have checked the participants: {}; see `message-hub sagas list`. A retry sends finished \
+             actions again, under new message ids",
+            hub_devtools::pluralize(*stuck_sagas, "open saga")
         ));
     }
-    if let Some(database) = &header.database {
-        let position = match database.wal.as_str() {
-            "" => "the server did not tell its log position".to_owned(),
-            wal => format!("log position {wal}, timeline {}", database.timeline),
-        };
-        output::note(&format!(
-            "the messages are in the database {}: restore it to {} or a little later ({position})",
-            database.id, database.at,
-        ));
-    }
+}
+
+fn print_database_position(database: &DatabasePosition) {
+    let position = match database.wal.as_str() {
+        "" => "the server did not tell its log position".to_owned(),
+        wal => format!("log position {wal}, timeline {}", database.timeline),
+    };
+    output::note(&format!(
+        "the messages are in the database {}: restore it to {} or a little later ({position})",
+        database.id, database.at,
+    ));
 }
 
 #[cfg(test)]

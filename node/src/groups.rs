@@ -6,8 +6,8 @@ use std::sync::Arc;
 use hub_core::control::{Command, Machine, Reply, State};
 use hub_core::id::NodeId;
 use hub_core::port::{
-    AuditLog, BackfillStore, BreakerProjection, Check, CheckStatus, ConsumerQueue, DeliveryQueue,
-    MessageStore, Replicator, StoreStatus, TransactionProjection, TransactionStore,
+    AuditLog, BackfillStore, BreakerProjection, Check, CheckStatus, ConsumerQueue, CopyBarrier,
+    DeliveryQueue, MessageStore, Replicator, StoreStatus, TransactionProjection, TransactionStore,
 };
 use hub_core::reloadable::Reloadable;
 use hub_node_workers::control_port::StoreChecks;
@@ -127,6 +127,8 @@ pub(crate) struct MessagePlane {
     pub projections: Option<Projections>,
     /// Shows whether a database has lost writes.
     pub markers: Markers,
+    /// Tells when a database has a change of the control state.
+    pub control_copy: Arc<dyn CopyBarrier>,
     /// The checks of the store, and of the split-brain detector.
     pub checks: StoreChecks,
 }
@@ -146,9 +148,11 @@ impl MessagePlane {
             store_status: _,
             projections,
             markers,
+            control_copy,
             checks,
         } = self;
-        drop((store, transactions, backfills, audit, queue, consumers, reader, projections, markers, checks));
+        drop((store, transactions, backfills, audit, queue, consumers, reader, projections));
+        drop((markers, control_copy, checks));
         if let Some(group) = group {
             group.shutdown().await;
         }

@@ -1,5 +1,6 @@
 //! `--rejoin`: a node whose data its cluster can no longer use comes back as a new member. Its old folder is
-//! set aside only once a leader of the same cluster has admitted the successor; until then it is not touched.
+//! set aside only once a leader of the same cluster, or of the one that has replaced it, has admitted the
+//! successor; until then it is not touched.
 
 use hub_core::error::{Code, code};
 use hub_core::port::Clock;
@@ -24,7 +25,7 @@ use crate::store_kind::StoreKind;
 /// up its data.
 #[must_use]
 pub const fn is_needed(code: Code) -> bool {
-    matches!(code, code::DAMAGED | code::REMOVED | code::OTHER_STORE)
+    matches!(code, code::DAMAGED | code::REMOVED | code::OTHER_STORE | code::CLUSTER_REPLACED)
 }
 
 /// With `--rejoin`, a node with an empty folder joins the named cluster and never founds one.
@@ -42,19 +43,20 @@ pub fn check(config: &Config) -> Result<(), CodedError> {
     Ok(())
 }
 
-/// Asks the cluster to admit a successor, and hands the folder over to it.
+/// Asks the cluster to admit a successor, and hands the folder over to it. `cause` is why the node
+/// has ended.
 ///
 /// # Errors
 /// No node of the cluster admitted it: the folder is unchanged.
-pub async fn run(settings: Settings) -> Result<(), CodedError> {
+pub async fn run(settings: Settings, cause: Code) -> Result<(), CodedError> {
     let context = NodeContext::new(settings, HubClock::default())?;
-    let outcome = context.unless_failed(Box::pin(take_over(&context))).await;
+    let outcome = context.unless_failed(Box::pin(take_over(&context, cause))).await;
     // The node that starts next in this process needs the same ports.
     Cleanup::default().run(&context).await;
     outcome
 }
 
-async fn take_over(context: &NodeContext) -> Result<(), CodedError> {
+async fn take_over(context: &NodeContext, cause: Code) -> Result<(), CodedError> {
     let config = &context.config;
     let fresh = Identity::joiner(context.random(), StoreKind::from_config(config));
     let successor = Successor::open(&config.node.data, fresh)?;
@@ -73,7 +75,12 @@ async fn take_over(context: &NodeContext) -> Result<(), CodedError> {
         let mut last = format!("no node of its cluster answers at {}", named.join(", "));
         for peer in &admission.resolve_peers(&request).await {
             let (PeerState::Member(cluster, _), _) = admission.client().probe(peer).await else { continue };
-            if !successor.belongs_to(cluster) {
+            let is_replaced = cause == code::CLUSTER_REPLACED;
+            if is_replaced && successor.belongs_to(cluster) {
+                last = format!("{peer} belongs to the cluster that was replaced");
+                continue;
+            }
+            if !is_replaced && !successor.belongs_to(cluster) {
                 let detail = format!("{peer} belongs to another cluster than the data in this folder");
                 return Err(CodedError::new(code::OTHER_CLUSTER, detail));
             }
@@ -126,7 +133,7 @@ mod tests {
         let inputs =
             Inputs { file: Some(empty.path().into()), flags: flags.overrides(), ..Inputs::default() };
         let settings = Settings::new(load(&inputs).unwrap().config).unwrap();
-        let error = run(settings).await.unwrap_err();
+        let error = run(settings, code::REMOVED).await.unwrap_err();
         assert_eq!(error.code, code::NOT_REACHABLE, "{error}");
         error.detail
     }

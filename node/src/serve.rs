@@ -55,15 +55,16 @@ async fn serve(
         rejoin::check(&config)?;
     }
     let settings = settings(config, &level)?;
-    match run_with_reloads(&settings, &mut signals, &mut reloader).await {
+    let cause = match run_with_reloads(&settings, &mut signals, &mut reloader).await {
         Err(error) if rejoin && rejoin::is_needed(error.code) => {
             warn!(%error, "this node cannot go on with its data: it joins as a new one");
+            error.code
         }
         outcome => return outcome,
-    }
+    };
     let config = Config::clone(&settings.current());
     tokio::select! {
-        joined = rejoin::run(Settings::new(config.clone()).map_err(metrics_error)?) => joined?,
+        joined = rejoin::run(Settings::new(config.clone()).map_err(metrics_error)?, cause) => joined?,
         signal = signals.next() => {
             info!(signal, "stopped before the node had joined");
             return Ok(());

@@ -36,4 +36,4 @@ pub use network::{
 };
 pub use peers::Peers;
 pub use stall::STALL_THRESHOLD;
-pub use state_machine::{MemoryOptions, MemoryState, View, with_single_member};
+pub use state_machine::{MemoryOptions, MemoryState, View, mark_at, with_single_member};

@@ -269,6 +269,7 @@ impl Harness {
             transactions: fakes.store.clone(),
             transaction_notifier: fakes.notifier.clone(),
             cache: fakes.cache.clone(),
+            control_copy: Arc::new(hub_core::port::NoCopy),
             control: fakes.control.clone(),
             view: fakes.control.subscribe(),
             cluster: fakes.cluster.clone(),

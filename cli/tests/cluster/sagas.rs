@@ -78,7 +78,8 @@ async fn a_restored_saga_is_stuck_until_an_operator_moves_it_forward_or_back() -
         assert_eq!(
             hub_node::backup::restore(&std::fs::File::open(home.join("hub.backup"))?, &data)
                 .await?
-                .open_sagas,
+                .1
+                .stuck_sagas,
             1
         );
         let mut node = TestNode::start(&data, &[]).await?;

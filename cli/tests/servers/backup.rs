@@ -1,14 +1,17 @@
-//! The backup of a node whose messages are in PostgreSQL.
+//! The backup of a node whose messages are in PostgreSQL, and the restore from the database itself.
 
 use std::fs::File;
 
 use anyhow::{Context, ensure};
 use hub_core::error::code;
-use hub_node::backup::{restore, verify};
+use hub_node::backup::{DatabaseHistory, Restored, restore, restore_from_database, verify};
+use hub_node::database::url_of;
+use hub_node::error::CodedError;
+use hub_node_workers::clock::HubClock;
 use hub_test_servers::{Kind, Namespace, Server};
 
 use crate::support::backup::{QUIET_PERIOD, assert_restore_hold, path, pause, run_ok};
-use crate::support::{Http, Receiver, TestNode, start_expecting_error};
+use crate::support::{Http, Receiver, TestNode, configuration, settings, start_expecting_error, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_a_database_the_backup_names_its_state_and_the_node_goes_on_with_it() -> anyhow::Result<()> {
@@ -38,7 +41,7 @@ async fn with_a_database_the_backup_names_its_state_and_the_node_goes_on_with_it
     assert_eq!((passed.trim(), position.timeline), ("t", 1));
 
     let data = folder.path().join("restored");
-    let restored = restore(&File::open(&file)?, &data).await?;
+    let (_, restored) = restore(&File::open(&file)?, &data).await?;
     let other = start_expecting_error(&data, &[]).await?;
     assert_eq!(other.code, code::OTHER_STORE, "without its database");
     let empty = Namespace::on_shared(Kind::Postgres).await?;
@@ -55,6 +58,132 @@ async fn with_a_database_the_backup_names_its_state_and_the_node_goes_on_with_it
     for id in [&old, &new] {
         http.wait_delivered(&node.url, id).await?;
     }
+    node.stop().await;
+    Ok(())
+}
+
+const KEY: &str = "a secret key that is long enough for a test";
+const FALL_SILENT: &str = "UPDATE control_copy SET written_at = written_at - interval '10 s'";
+
+/// A cluster on a database of its own, which has saved a backup, registered `target` afterwards, and stopped.
+struct LostCluster {
+    folder: tempfile::TempDir,
+    http: Http,
+    database: Namespace,
+    receiver: Receiver,
+}
+
+impl LostCluster {
+    async fn new() -> anyhow::Result<Self> {
+        let (folder, database) = (tempfile::tempdir()?, Namespace::on_shared(Kind::Postgres).await?);
+        let receiver = Receiver::start().await?;
+        let lost = Self { folder, http: Http::new(), database, receiver };
+
+        let mut node = lost.start("old").await?;
+        run_ok(&["backup", "save", &path(lost.folder.path(), "hub.backup").1], &node.url).await?;
+        lost.http.register(&node.url, "target", &lost.receiver).await?;
+        lost.wait_for_rows("control_records", 1).await?;
+        node.stop().await;
+        Ok(lost)
+    }
+
+    async fn start(&self, name: &str) -> anyhow::Result<TestNode> {
+        let settings = [("postgres.url", self.database.url()), ("auth.secret_key", KEY)];
+        let node = TestNode::start(&self.folder.path().join(name), &settings).await?;
+        node.ready(&self.http).await?;
+        Ok(node)
+    }
+
+    async fn restore(
+        &self,
+        name: &str,
+        keys: &[(&str, &str)],
+    ) -> anyhow::Result<Result<Restored, CodedError>> {
+        let data = self.folder.path().join(name);
+        let config =
+            configuration(&data, &settings(&[&[("postgres.url", self.database.url())], keys].concat()))?;
+        let url = url_of(config.postgres.url.as_ref().context("a URL")?);
+        Ok(restore_from_database(url, &config, &data, DatabaseHistory::MayLackWrites, &HubClock::default())
+            .await)
+    }
+
+    async fn wait_for_overview(&self, node: &TestNode, text: &str, is_there: bool) -> anyhow::Result<()> {
+        until(text, || async {
+            let (_, overview) = self.http.get(&format!("{}/api/v1/overview", node.url)).await?;
+            ensure!(overview.to_string().contains(text) == is_there, "{overview}");
+            Ok(())
+        })
+        .await
+    }
+
+    async fn wait_for_rows(&self, table: &str, count: usize) -> anyhow::Result<()> {
+        until(table, || async {
+            let found = self.database.sql(&format!("SELECT count(*) FROM {table}")).await?;
+            ensure!(found == count.to_string(), "{found} rows");
+            Ok(())
+        })
+        .await
+    }
+
+    async fn has_target(&self, node: &TestNode) -> anyhow::Result<bool> {
+        Ok(self.http.get(&format!("{}/api/v1/services/target", node.url)).await?.0.is_success())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_from_the_database_needs_a_silent_cluster_and_one_of_its_keys() -> anyhow::Result<()> {
+    let lost = LostCluster::new().await?;
+    let other_key = ("auth.secret_key", "another key, which is long enough as well");
+    let refusal = async |keys| anyhow::Ok(lost.restore("new", keys).await?.err().context("restored")?.detail);
+
+    lost.database.sql("UPDATE control_copy SET written_at = now() + interval '1 hour'").await?;
+    ensure!(refusal(&[("auth.secret_key", KEY)][..]).await?.contains("stop all its nodes"));
+    lost.database.sql("UPDATE control_copy SET written_at = now() - interval '10 s'").await?;
+    let keys = [other_key, ("auth.other_secret_key", KEY)];
+    ensure!(refusal(&keys[..1]).await?.contains("another key"));
+    lost.restore("new", &keys).await??;
+
+    let mut node = lost.start("new").await?;
+    assert_restore_hold(&lost.http, &node).await?;
+    run_ok(&["cluster", "resume"], &node.url).await?;
+    lost.http.wait_delivered(&node.url, &lost.http.send(&node.url, "target", 1).await?).await?;
+    node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_node_and_an_older_backup_name_the_copy_and_leave_it_alone() -> anyhow::Result<()> {
+    let lost = LostCluster::new().await?;
+    lost.database.sql(FALL_SILENT).await?;
+    restore(&File::open(lost.folder.path().join("hub.backup"))?, &lost.folder.path().join("older")).await?;
+
+    for name in ["empty", "older"] {
+        let mut node = lost.start(name).await?;
+        lost.wait_for_overview(&node, "backup restore --from-database", true).await?;
+        ensure!(!lost.has_target(&node).await?, "{name}");
+        node.stop().await;
+    }
+
+    lost.restore("new", &[("auth.secret_key", KEY)]).await??;
+    let mut node = lost.start("new").await?;
+    ensure!(lost.has_target(&node).await?);
+    node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn resuming_an_older_backup_overwrites_the_copy_and_fences_its_cluster() -> anyhow::Result<()> {
+    let lost = LostCluster::new().await?;
+    lost.database.sql(FALL_SILENT).await?;
+    restore(&File::open(lost.folder.path().join("hub.backup"))?, &lost.folder.path().join("older")).await?;
+    let mut node = lost.start("older").await?;
+    lost.wait_for_overview(&node, "--from-database", true).await?;
+
+    run_ok(&["cluster", "resume"], &node.url).await?;
+
+    lost.wait_for_overview(&node, "--from-database", false).await?;
+    lost.wait_for_rows("replaced_clusters", 1).await?;
+    lost.wait_for_rows("control_records", 0).await?;
     node.stop().await;
     Ok(())
 }

@@ -209,7 +209,7 @@ mod extended {
             .err()
             .context("it went on with its old data")?;
         ensure!(rejoin::is_needed(stale.code), "{stale}");
-        rejoin::run(Settings::new(config.clone())?).await?;
+        rejoin::run(Settings::new(config.clone())?, stale.code).await?;
         let second = Node::start(Settings::new(config)?).await?;
         http.register(&first.url, "later", &receiver).await?;
         http.wait_delivered(&second.endpoints().rest_url, &waiting).await?;

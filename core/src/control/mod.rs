@@ -61,4 +61,4 @@ pub use state::{OperatorDecisions, State};
 pub use target_kind::KindMismatch;
 pub use topic_command::TopicCommand;
 pub use transaction_command::{DriverStep, TransactionCommand};
-pub use wire::{saga_from_bytes, transaction_from_bytes, transaction_to_bytes};
+pub use wire::{RecordChange, saga_from_bytes, transaction_from_bytes, transaction_to_bytes};

@@ -65,6 +65,16 @@ impl Machine {
         }
         (self, id)
     }
+
+    /// Like [`restored`](Self::restored), for a state that knows all that its sagas have done. They continue
+    /// once the cluster is resumed, and repeat no finished action.
+    #[must_use]
+    pub fn restored_without_loss(self, restore: &RestoreParams) -> (Self, NodeId) {
+        let sagas = self.state.sagas.clone();
+        let (mut machine, node) = self.restored(restore);
+        machine.state.sagas = sagas;
+        (machine, node)
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use super::{Command, Formats, Machine, Reply, RestoreParams};
+use super::{Command, Formats, Machine, RecordChange, Reply, RestoreParams, State};
 use crate::codec::{Command as _, Decoded};
 use crate::id::RequestId;
 use crate::invariant;
@@ -15,12 +15,30 @@ pub(super) fn apply_checked(machine: &mut Machine, command: Command) -> Reply {
     let index = machine.state().revision + 1;
     let commands = vec![Submitted { request: RequestId(Uuid::from_u128(index.into())), command }];
     let now = Timestamp::from_millis(1_800_000_000_000);
+    let before = machine.state().clone();
     let reply = machine.apply(&Entry { index, term: 1, now, commands }).remove(0);
     assert_eq!(invariant::control(machine), Ok(()));
+    assert_eq!(&copied_in_two_steps(&before, machine.state()), machine.state());
+
     let restored = Machine::decode(machine.encode().into()).unwrap();
     assert_eq!(restored, *machine);
     *machine = restored;
     reply
+}
+
+/// Copies the records of one state, applies the changes that lead to another, and reads them back.
+fn copied_in_two_steps(before: &State, after: &State) -> State {
+    let mut records = Vec::new();
+    let mut apply = |change| match change {
+        RecordChange::Added(record) => records.push(record),
+        RecordChange::Removed(record) => {
+            records.swap_remove(records.iter().position(|stored| *stored == record).unwrap());
+        }
+    };
+    before.record_changes(&State::default(), &mut apply);
+    after.record_changes(before, &mut apply);
+
+    Machine::from_records(after.root_record().into(), records).unwrap().state
 }
 
 /// An empty state that writes the newest formats.

@@ -60,6 +60,9 @@ pub trait MarkerStore: Send + Sync + 'static {
 /// Gives a store the control state.
 #[async_trait]
 pub trait ControlReader: Send + Sync + 'static {
+    /// The cluster's id, once it is founded.
+    fn cluster(&self) -> Option<Uuid>;
+
     /// The newest marker, as far as this node knows.
     fn marker(&self) -> Option<Marker>;
 

@@ -10,6 +10,7 @@ mod clock;
 mod cluster;
 mod consumer_queue;
 mod consumers;
+mod control_copy;
 mod delivery;
 mod health;
 mod markers;
@@ -36,6 +37,10 @@ pub use cluster::{
 };
 pub use consumer_queue::{AckOutcome, ConsumerQueue, StoreListener, Take};
 pub use consumers::{Consumers, MessageWatcher, Receive};
+pub use control_copy::{
+    ControlCopyStore, CopyBarrier, CopyHeader, CopySource, CopyUpdate, CopyVersion, EncryptedRecord,
+    MIN_COPY_SILENCE, NoCopy,
+};
 pub use delivery::{
     Claimed, DeliveryQueue, DeliverySlots, DirectAttempt, DirectDelivery, FreeSlots, QueueSignal,
 };

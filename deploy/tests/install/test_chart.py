@@ -378,6 +378,14 @@ def test_every_container_has_the_resources_that_a_quota_demands() -> None:
             assert program["resources"].keys() == {"requests", "limits"}, program["name"]
 
 
+def test_the_restore_container_gets_the_database_and_the_key_of_the_nodes() -> None:
+    spec = template(render("--set", "restore=true"), "StatefulSet")["spec"]
+
+    (secret,) = spec["initContainers"][0]["envFrom"]
+    assert "secretRef" in secret
+    assert secret in spec["containers"][0]["envFrom"]
+
+
 def test_a_recovery_stops_the_nodes_and_mounts_the_named_volume() -> None:
     manifests = render("--set", "recover=hub-message-hub-2")
     kubernetes_validate.validate(one(manifests, "Deployment"), VERSION, strict=True)

@@ -12,6 +12,7 @@ use hub_api::auth::{ClaimNames, Requirements, Verifier};
 use hub_core::error::{chain, code};
 use hub_core::port::{Check, CheckStatus};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::worker::control_copy::CopyKey;
 use hub_raft::ClusterKey;
 use tracing::{info, warn};
 
@@ -92,13 +93,27 @@ pub(crate) fn keys_check(verifier: &Verifier) -> Option<Check> {
 /// Sessions outlast each step of a change of these keys. A node with none of them is alone, and its sessions
 /// end with it.
 fn set_session_secrets(context: &NodeContext, verifier: &Verifier) {
-    let Config { auth, raft, .. } = &*context.config;
-    let shared = [&auth.secret_key, &raft.cluster_key, &auth.other_secret_key, &raft.other_cluster_key];
     let mut own = [0; 32];
     context.ids.fill_secret(&mut own);
 
-    let secrets = shared.into_iter().flatten().flat_map(Secret::keys).map(str::as_bytes);
-    verifier.set_session_secrets(&secrets.chain([own.as_slice()]).collect::<Vec<_>>());
+    let secrets = shared_secrets(&context.config).chain([own.as_slice()]);
+    verifier.set_session_secrets(&secrets.collect::<Vec<_>>());
+}
+
+/// The secrets that all nodes have, also while they are being changed. The current one comes first.
+fn shared_secrets(config: &Config) -> impl Iterator<Item = &[u8]> {
+    let Config { auth, raft, .. } = config;
+    let shared = [&auth.secret_key, &raft.cluster_key, &auth.other_secret_key, &raft.other_cluster_key];
+    shared.into_iter().flatten().flat_map(Secret::keys).map(str::as_bytes)
+}
+
+/// The keys that may decrypt the copy of the control state in a database. The first one encrypts it.
+///
+/// # Errors
+/// The cryptographic library fails.
+pub(crate) fn copy_keys(config: &Config) -> Result<Vec<CopyKey>, CodedError> {
+    let keys: Result<_, _> = shared_secrets(config).map(CopyKey::new).collect();
+    keys.map_err(|_| CodedError::new(code::INTERNAL, "no key can be derived from SECRET_KEY"))
 }
 
 /// Checks that there is a key for tokens, if they are needed.

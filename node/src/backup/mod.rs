@@ -1,7 +1,9 @@
-//! Backups: taken from a running node, verified, and restored as a new cluster of one node.
+//! Backups: taken from a running node, verified, and restored as a new cluster of one node. The copy of the
+//! control state in a database is restored in the same way.
 
 mod file;
 mod format;
+mod from_database;
 mod hex;
 mod restore;
 mod source;
@@ -9,6 +11,7 @@ mod unpack;
 mod verify;
 
 pub use format::{DatabasePosition, Decoder, FormatError, GroupName, Header, Item, Part};
+pub use from_database::{DatabaseHistory, restore_from_database};
 pub use restore::{Restored, restore};
 pub use source::{BackupPorts, BackupSource};
 pub use verify::{Summary, verify};

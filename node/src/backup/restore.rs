@@ -3,10 +3,11 @@
 use std::fs::File;
 use std::path::Path;
 
-use hub_core::control::RestoreParams;
+use hub_core::control::{RestoreParams, State};
 use hub_core::error::{Code, code};
 use hub_core::id::NodeId;
 use hub_core::port::{AppliedMark, Group, IdSource as _};
+use hub_core::time::Timestamp;
 use hub_node_workers::ids::Ids;
 use hub_raft::Rebuild;
 use uuid::Uuid;
@@ -22,16 +23,16 @@ use crate::store_kind::StoreKind;
 /// The result of a restore.
 #[derive(Clone, Debug)]
 pub struct Restored {
-    /// The backup's description.
-    pub header: Header,
     /// The new cluster.
     pub cluster: Uuid,
     /// Its node.
     pub node: NodeId,
+    /// The time of the last change that its state has.
+    pub last_change: Timestamp,
     /// Transactions that were open. They are paused.
     pub open_transactions: u64,
-    /// Sagas that were open. They are stuck.
-    pub open_sagas: usize,
+    /// The open sagas that are stuck.
+    pub stuck_sagas: usize,
 }
 
 /// Restores the backup into `data`, which must be empty or not exist. If this ends early, no node can start
@@ -43,40 +44,71 @@ pub struct Restored {
 ///
 /// # Errors
 /// The backup is incomplete, the folder is not empty, or the disk fails.
-pub async fn restore(backup: &File, data: &Path) -> Result<Restored, CodedError> {
+pub async fn restore(backup: &File, data: &Path) -> Result<(Header, Restored), CodedError> {
     let header = check(backup)?;
     ensure_empty(data)?;
-    let mut folder = DataFolder::open(data)?;
-    let cluster = random();
-    let incarnation = random();
     let store = if header.database.is_some() { StoreKind::Database } else { StoreKind::Embedded };
-    let identity = Identity::restoring(incarnation, cluster, header.generation + 1, store);
-    // From here on the folder is known to be unfinished.
-    folder.save(identity.clone())?;
-    folder.create_folders()?;
-    if let Some(database) = &header.database {
-        folder.database_pin().remember(database.id)?;
-    }
+    let database = header.database.as_ref().map(|database| database.id);
+    let new = NewCluster::begin(data, header.generation + 1, store, database)?;
+    let folder = &new.folder;
+
     let mut unpacked = unpack(backup, folder.path())?;
-    let restore = RestoreParams { cluster, incarnation, backup_at: header.cluster_time() };
+    let restore = RestoreParams {
+        cluster: new.cluster,
+        incarnation: new.incarnation,
+        backup_at: header.cluster_time(),
+    };
     let (state, applied, node) = unpacked.open_control(folder.path(), Some(&restore)).await?;
-    init_log(&folder, Group::Control, applied, node).await?;
+    init_log(folder, Group::Control, applied, node).await?;
     if let Some((_, applied)) = unpacked.open_messages(folder.path(), &state, Some(node)).await? {
-        init_log(&folder, Group::Messages, applied, node).await?;
+        init_log(folder, Group::Messages, applied, node).await?;
     }
-    folder.save(identity.restored(node))?;
-    let open_transactions = state.transactions.open();
-    Ok(Restored {
-        header,
-        cluster: Uuid::from_u128(cluster),
-        node,
-        open_transactions,
-        open_sagas: state.sagas.open().len(),
-    })
+
+    Ok((header, new.finish(node, &state)?))
+}
+
+/// The folder of a restore, until a node may start with it.
+pub(super) struct NewCluster {
+    pub(super) folder: DataFolder,
+    pub(super) cluster: u128,
+    pub(super) incarnation: u128,
+    identity: Identity,
+}
+
+impl NewCluster {
+    /// Marks the folder as unfinished. `database` is the id of the one that has the messages.
+    pub(super) fn begin(
+        data: &Path,
+        generation: u64,
+        store: StoreKind,
+        database: Option<Uuid>,
+    ) -> Result<Self, CodedError> {
+        let mut folder = DataFolder::open(data)?;
+        let (cluster, incarnation) = (random(), random());
+        let identity = Identity::restoring(incarnation, cluster, generation, store);
+        folder.save(identity.clone())?;
+
+        folder.create_folders()?;
+        if let Some(database) = database {
+            folder.database_pin().remember(database)?;
+        }
+        Ok(Self { folder, cluster, incarnation, identity })
+    }
+
+    pub(super) fn finish(mut self, node: NodeId, state: &State) -> Result<Restored, CodedError> {
+        self.folder.save(self.identity.restored(node))?;
+        Ok(Restored {
+            cluster: Uuid::from_u128(self.cluster),
+            node,
+            last_change: state.clock,
+            open_transactions: state.transactions.open(),
+            stuck_sagas: state.sagas.open().values().filter(|saga| saga.stuck_reason().is_some()).count(),
+        })
+    }
 }
 
 /// Begins a log that continues where the state ends, with one voter.
-async fn init_log(
+pub(super) async fn init_log(
     folder: &DataFolder,
     group: Group,
     applied: AppliedMark,
@@ -87,7 +119,7 @@ async fn init_log(
     Ok(())
 }
 
-fn ensure_empty(data: &Path) -> Result<(), CodedError> {
+pub(super) fn ensure_empty(data: &Path) -> Result<(), CodedError> {
     let failed = |error: std::io::Error| {
         CodedError::new(Code::of_io(&error), format!("cannot read {}", data.display())).with_source(error)
     };

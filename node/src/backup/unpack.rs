@@ -117,7 +117,8 @@ impl Unpacked {
             None => NodeId(0),
             Some(restore) => {
                 let node = machine.change(|machine| machine.restored(restore));
-                make_sole_member(&mut machine, node).await?;
+                let applied = machine.applied();
+                make_sole_member(&mut machine, &applied, node).await?;
                 node
             }
         };
@@ -146,15 +147,21 @@ impl Unpacked {
                 };
                 machine.mark_omitted_history(&needed).await?;
             }
-            make_sole_member(&mut machine, node).await?;
+            let applied = machine.applied();
+            make_sole_member(&mut machine, &applied, node).await?;
         }
         Ok(Some((machine.reader(), machine.applied())))
     }
 }
 
-/// Makes `node` the only member that the state knows, and makes the whole state durable.
-async fn make_sole_member<M: StateMachine>(machine: &mut M, node: NodeId) -> Result<(), CodedError> {
-    let mark = with_single_member(&machine.applied(), node).map_err(|error| {
+/// Makes `node` the only member that the state knows, and makes the whole state durable. `applied` is its
+/// last log entry.
+pub(super) async fn make_sole_member<M: StateMachine>(
+    machine: &mut M,
+    applied: &AppliedMark,
+    node: NodeId,
+) -> Result<(), CodedError> {
+    let mark = with_single_member(applied, node).map_err(|error| {
         CodedError::new(code::BACKUP_UNUSABLE, "a part does not say which log entry it ends with")
             .with_source(error)
     })?;

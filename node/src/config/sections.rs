@@ -250,7 +250,8 @@ settings! {
         connections: u32 = "20",
         /// The id of a database that this node may continue with although its messages were in another one. A
         /// node that finds another database, or an emptied one, refuses to start and names this id. It also
-        /// allows a former primary, so remove it afterwards.
+        /// allows a former primary, so remove it afterwards. With the id of an earlier cluster, it lets a new
+        /// one overwrite that cluster's control state in the database.
         accept_database: Option<Uuid> = "",
     }
 

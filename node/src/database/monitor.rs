@@ -9,6 +9,7 @@ use hub_core::error::code;
 use hub_core::port::{Check, CheckStatus, Clock as _, MessageStore as _, StoreError};
 use hub_core::time::LeaderClock;
 use hub_node_workers::clock::HubClock;
+use hub_node_workers::worker::control_copy::ControlCopy;
 use hub_storage::ServerUrl;
 use hub_storage::postgres::{DatabaseIdentity, SetupError, Store, identify, prepare};
 use tokio::sync::watch;
@@ -166,7 +167,7 @@ impl Database {
 
     /// Brings the database up to date as soon as it answers, then checks whether it still does. Runs until
     /// the database permanently rejects this hub.
-    pub(crate) async fn monitor(mut self, store: Store) -> Result<(), CodedError> {
+    pub(crate) async fn monitor(mut self, store: Store, copy: ControlCopy) -> Result<(), CodedError> {
         let version = match self.version.take() {
             Some(version) => version,
             None => self.wait_until_prepared().await?,
@@ -176,6 +177,15 @@ impl Database {
         }
         loop {
             let status = self.poll(&store, version.clone()).await;
+            if store.is_cluster_replaced() {
+                let detail = "a restored cluster has taken over the database: start this node with `--rejoin`, and with \
+                              a node of that cluster in `--join`";
+                return Err(CodedError::new(code::CLUSTER_REPLACED, detail));
+            }
+            if let Some(reason) = copy.forbidden_reason() {
+                return Err(CodedError::new(code::OPEN_WORK_IN_DATABASE, reason));
+            }
+
             self.log_status(&status);
             self.set_status(status);
             tokio::time::sleep(POLL_INTERVAL).await;

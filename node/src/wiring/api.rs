@@ -8,8 +8,8 @@ use hub_api::{Hub, Options, Ports, SESSION_COOKIE, Server, ServerOptions, Shutdo
 use hub_core::control::{Command, Reply, State};
 use hub_core::message::Limits;
 use hub_core::port::{
-    AuditLog, Backups, BreakerPeers, BreakerView, ClusterControl, ConsumerQueue, MessageStore, NodeStats,
-    Replicator, SharedCache, TransactionNotifier, TransactionStore,
+    AuditLog, Backups, BreakerPeers, BreakerView, ClusterControl, ConsumerQueue, CopyBarrier, MessageStore,
+    NodeStats, Replicator, SharedCache, TransactionNotifier, TransactionStore,
 };
 use hub_core::reloadable::Reloadable;
 use hub_core::time::Timestamp;
@@ -55,6 +55,8 @@ pub(crate) struct Parts {
     pub cache: Arc<dyn SharedCache>,
     /// Proposes control commands.
     pub control: Arc<dyn Replicator<Command, Reply>>,
+    /// Tells when the database has a change of the control state.
+    pub control_copy: Arc<dyn CopyBarrier>,
     /// The control state.
     pub state: watch::Receiver<State>,
     /// The cluster.
@@ -95,6 +97,7 @@ pub(crate) fn start(
         transaction_notifier: parts.notifier,
         cache: parts.cache,
         control: parts.control,
+        control_copy: parts.control_copy,
         view: parts.state,
         cluster: parts.cluster,
         health: parts.instances.reports,

@@ -116,6 +116,7 @@ fn start_drivers(
     let ports = driver::Ports {
         registry: groups.state.clone(),
         control: groups.proposals(),
+        copy: Arc::clone(&groups.messages.control_copy),
         store: Arc::clone(&groups.messages.store),
         queue: Arc::clone(&groups.messages.consumers),
         max_age: context.settings.select(|config| config.messages.max_age),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hub_core::control::State;
 use hub_core::error::code;
 use hub_core::id::NodeId;
-use hub_core::port::{Check, Clock as _, Group};
+use hub_core::port::{Check, Clock as _, Group, NoCopy};
 use hub_core::reloadable::Reloadable;
 use hub_node_workers::control_port::disk_check;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
@@ -139,6 +139,7 @@ pub(crate) async fn open(
         store_status,
         projections: None,
         markers: Markers::default(),
+        control_copy: Arc::new(NoCopy),
         checks,
     })
 }

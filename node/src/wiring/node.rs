@@ -174,6 +174,7 @@ impl Node {
             notifier: Arc::new(transactions::start(&context, endpoints.node_id, &groups, &targets)?),
             cache: cache.port,
             control: groups.proposals(),
+            control_copy: Arc::clone(&groups.messages.control_copy),
             state: groups.state.clone(),
             cluster: Arc::clone(&cluster) as Arc<dyn ClusterControl>,
             instances: health,

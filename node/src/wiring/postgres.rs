@@ -9,6 +9,7 @@ use hub_core::port::{Check, CheckStatus, ControlReader, ReadError, Replicator as
 use hub_node_workers::control_port::log_disk_check;
 use hub_node_workers::drainable_queue::DrainableQueue;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::worker::control_copy::{self, ControlCopy, CopyWriter};
 use hub_node_workers::worker::delivery::Handle;
 use hub_node_workers::worker::driver;
 use hub_node_workers::worker::markers::{MarkerWriter, Markers};
@@ -17,8 +18,10 @@ use hub_storage::ServerUrl;
 use hub_storage::postgres::{self, Outbox, PgTransactionProjection, Ports};
 use hub_storage::rabbitmq::Broker;
 use tokio::sync::watch;
+use uuid::Uuid;
 
 use super::rabbitmq;
+use crate::auth::copy_keys;
 use crate::context::{NodeContext, metrics_error};
 use crate::database::{Database, coded_error};
 use crate::error::CodedError;
@@ -76,10 +79,13 @@ pub(crate) async fn open(
         Box::pin(service.run(tokens.soft)).await;
         Ok(())
     });
-    let monitor = database.monitor(store.clone());
-    context.tasks.spawn_once(task("database", OnCancel::Drop), |_| async move { Ok(monitor.await?) });
     let store = Arc::new(store);
-    let markers = start_markers(context, control, state.clone(), &store).map_err(metrics_error)?;
+    let copy = start_control_copy(context, control, state.clone(), &store, generation)?;
+    let monitor = database.monitor(postgres::Store::clone(&store), copy.clone());
+    context.tasks.spawn_once(task("database", OnCancel::Drop), |_| async move { Ok(monitor.await?) });
+    let control_copy = Arc::new(copy.clone());
+    let markers =
+        start_markers(context, control, state.clone(), &store, copy.clone()).map_err(metrics_error)?;
     let queue = match broker {
         Some(broker) => rabbitmq::attach(context, broker, &store),
         None => Arc::clone(&store) as _,
@@ -90,7 +96,7 @@ pub(crate) async fn open(
         let vacuum = vacuum_check(checked_store.old_snapshot_holder());
         let broker = publisher.as_ref().map(rabbitmq::readiness_check);
         let disk = log_disk_check(*headroom.borrow());
-        [database_check(), vacuum].into_iter().chain(broker).chain([disk]).collect()
+        [database_check(), copy.check(), vacuum].into_iter().chain(broker).chain([disk]).collect()
     };
     Ok(MessagePlane {
         transactions: Arc::clone(&store) as _,
@@ -104,6 +110,7 @@ pub(crate) async fn open(
         store_status: None.into(),
         projections: Some(projections),
         markers,
+        control_copy,
         checks: Arc::new(checks),
     })
 }
@@ -122,15 +129,40 @@ fn vacuum_check(holder: Option<String>) -> Check {
     Check { name: "vacuum", status, detail }
 }
 
+fn start_control_copy(
+    context: &NodeContext,
+    control: &ControlGroup,
+    state: watch::Receiver<State>,
+    store: &Arc<postgres::Store>,
+    generation: u64,
+) -> Result<ControlCopy, CodedError> {
+    let ports = control_copy::Ports {
+        registry: state,
+        control: Arc::new(control.clone()),
+        store: Arc::clone(store) as _,
+        key: copy_keys(&context.config)?.into_iter().next().map(Arc::new),
+        generation,
+        accepted: context.config.postgres.accept_database,
+        clock: context.dyn_clock(),
+    };
+
+    // It outlasts the drivers and the requests that wait for it.
+    let (writer, copy) = CopyWriter::new(ports, &context.registry).map_err(metrics_error)?;
+    context.serving.spawn_worker(task("control_copy", OnCancel::Drop), writer);
+    Ok(copy)
+}
+
 fn start_markers(
     context: &NodeContext,
     control: &ControlGroup,
     state: watch::Receiver<State>,
     store: &Arc<postgres::Store>,
+    copy: ControlCopy,
 ) -> Result<Markers, prometheus::Error> {
     let ports = driver::Ports {
         registry: state,
         control: Arc::new(control.clone()),
+        copy: Arc::new(copy),
         store: Arc::clone(store) as _,
         queue: Arc::clone(store) as _,
         max_age: context.settings.select(|config| config.messages.max_age),
@@ -158,6 +190,10 @@ struct LinearizableState {
 
 #[async_trait]
 impl ControlReader for LinearizableState {
+    fn cluster(&self) -> Option<Uuid> {
+        self.state.borrow().cluster.map(Uuid::from_u128)
+    }
+
     fn marker(&self) -> Option<Marker> {
         self.state.borrow().database.marker
     }

@@ -39,6 +39,7 @@ pub(crate) fn start(
         control: groups.proposals(),
         store: Arc::clone(&groups.messages.transactions),
         markers: groups.messages.markers.clone(),
+        copy: Arc::clone(&groups.messages.control_copy),
         outbound: outbound::client(context, Arc::new(targets.clone()))?,
         breakers: groups.breakers.clone(),
         clock: context.dyn_clock(),

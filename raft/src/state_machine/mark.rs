@@ -10,7 +10,7 @@ use hub_core::port::AppliedMark;
 use prost::Message;
 
 use crate::proto::{self as pb, state_from_proto, state_to_proto};
-use crate::type_config::{LogId, Membership, NodeAddr, SnapshotMeta, StoredMembership};
+use crate::type_config::{LogId, Membership, NodeAddr, SnapshotMeta, StoredMembership, log_id};
 
 pub(crate) fn read_mark(mark: &AppliedMark) -> Result<(Option<LogId>, StoredMembership), io::Error> {
     if mark.opaque.is_empty() {
@@ -34,6 +34,13 @@ pub(crate) fn mark_from_meta(meta: &SnapshotMeta) -> AppliedMark {
     AppliedMark { index: meta.last_log_id.as_ref().map_or(0, LogId::index), opaque }
 }
 
+/// The mark of a state that was not taken from a snapshot. It names no members.
+#[must_use]
+pub fn mark_at(term: u64, index: u64) -> AppliedMark {
+    let last_log_id = Some(log_id(term, 0, index));
+    mark_from_meta(&SnapshotMeta { last_log_id, last_membership: StoredMembership::default() })
+}
+
 /// The same mark in a group whose only member is `node`, so that a node that opens the state does not call
 /// the old members.
 ///
@@ -50,7 +57,6 @@ pub fn with_single_member(mark: &AppliedMark, node: NodeId) -> io::Result<Applie
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::type_config::log_id;
 
     #[test]
     fn reducing_a_mark_to_one_member_keeps_its_log_position() {

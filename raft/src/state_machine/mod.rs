@@ -11,6 +11,6 @@ mod snapshot_format;
 pub(crate) use adapter::{Adapter, AdapterParts, AppliedReceiver};
 pub(crate) use encoded::Encoded;
 pub(crate) use mark::read_mark;
-pub use mark::with_single_member;
+pub use mark::{mark_at, with_single_member};
 pub use memory::{MemoryOptions, MemoryState, View};
 pub(crate) use snapshot::{SnapshotSource, TempSnapshot};

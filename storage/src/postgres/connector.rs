@@ -50,6 +50,8 @@ struct State {
     chosen: Option<usize>,
     /// The last server that had the cluster's marker.
     current: Option<ServerState>,
+    /// Whether another cluster has taken over the database.
+    is_replaced: bool,
 }
 
 /// A host that has accepted a login.
@@ -63,7 +65,12 @@ impl Connector {
     pub(crate) fn new(source: impl Into<ServerUrl>) -> Result<Self, SetupError> {
         let source = source.into();
         let url = DatabaseUrl::parse(source.get().expose_secret()).map_err(SetupError::Url)?;
-        let state = Arc::new(Mutex::new(State { url: Arc::new(url), chosen: None, current: None }));
+        let state = Arc::new(Mutex::new(State {
+            url: Arc::new(url),
+            chosen: None,
+            current: None,
+            is_replaced: false,
+        }));
         Ok(Self {
             source,
             application_name: "message-hub",
@@ -106,6 +113,19 @@ impl Connector {
         self.control.as_ref()?.marker()
     }
 
+    /// The cluster that a server must not have fenced.
+    pub(super) fn cluster(&self) -> Option<Uuid> {
+        self.control.as_ref()?.cluster()
+    }
+
+    pub(super) fn mark_replaced(&self) {
+        self.state.lock().is_replaced = true;
+    }
+
+    pub(super) fn is_replaced(&self) -> bool {
+        self.state.lock().is_replaced
+    }
+
     /// The timeline of the last server that had the cluster's marker.
     pub(super) fn timeline(&self) -> Option<Timeline> {
         self.state.lock().current.as_ref()?.timeline
@@ -135,7 +155,11 @@ impl Connector {
         let mut transaction = connection.begin_with(AssertSqlSafe(begin)).await?;
 
         let current = self.state.lock().current.clone();
-        let server = ServerState::read(&mut transaction, Some(marker), current.as_ref()).await?;
+        let server =
+            ServerState::read(&mut transaction, Some(marker), self.cluster(), current.as_ref()).await?;
+        if server.has_fenced {
+            self.mark_replaced();
+        }
         match server.check(marker, current.as_ref()) {
             Ok(()) => {}
             Err(WrongServer::Behind) if self.accepts_loss => {}
@@ -227,7 +251,7 @@ impl Connector {
         host: &PgConnectOptions,
     ) -> sqlx::Result<Candidate> {
         let mut connection = connect_to(url, host, self.application_name).await?;
-        let server = ServerState::read(&mut connection, self.marker(), None).await?;
+        let server = ServerState::read(&mut connection, self.marker(), self.cluster(), None).await?;
         Ok(Candidate { index, connection, server })
     }
 }

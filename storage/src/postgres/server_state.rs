@@ -10,7 +10,8 @@ use super::session::{SERVER_ID, ServerId};
 use super::timeline::Timeline;
 
 const SERVER_COLUMNS: &str = "pg_is_in_recovery() AS is_standby, \
-     to_regclass('markers') IS NOT NULL AND to_regclass('database_id') IS NOT NULL AS has_tables";
+     to_regclass('markers') IS NOT NULL AND to_regclass('database_id') IS NOT NULL AS has_tables, \
+     to_regclass('replaced_clusters') IS NOT NULL AS can_fence";
 
 /// The name of a WAL file begins with the timeline. The control file shows a promotion only after the next
 /// checkpoint.
@@ -24,6 +25,8 @@ pub(super) struct ServerState {
     pub(super) is_standby: bool,
     /// Whether it has the marker that was asked for, if any was.
     pub(super) has_marker: bool,
+    /// Whether another cluster has taken over from the one that asked.
+    pub(super) has_fenced: bool,
     /// `None` without the hub's tables.
     database: Option<Uuid>,
     /// The time of its newest marker.
@@ -45,6 +48,8 @@ pub(super) enum WrongServer {
     FormerPrimary(Uuid),
     #[error("the server has another database than the one that holds this cluster's messages")]
     OtherDatabase,
+    #[error("another cluster has taken over the database")]
+    Fenced,
 }
 
 impl ServerState {
@@ -53,6 +58,7 @@ impl ServerState {
     pub(super) async fn read(
         connection: &mut PgConnection,
         marker: Option<Marker>,
+        cluster: Option<Uuid>,
         known: Option<&Self>,
     ) -> sqlx::Result<Self> {
         let server =
@@ -65,7 +71,8 @@ impl ServerState {
         };
 
         if server.try_get("has_tables")? {
-            let select = AssertSqlSafe(select_markers(marker));
+            let can_fence = server.try_get("can_fence")?;
+            let select = AssertSqlSafe(select_markers(marker, cluster.filter(|_| can_fence)));
             // Without a marker to check, the user may be one that cannot read the hub's tables, such as a
             // relay's.
             let row = if marker.is_some() {
@@ -77,6 +84,7 @@ impl ServerState {
                 state.database = row.try_get("id")?;
                 state.marked_at = row.try_get("marked_at")?;
                 state.has_marker = row.try_get("has_marker")?;
+                state.has_fenced = row.try_get("has_fenced")?;
             }
         }
 
@@ -97,6 +105,10 @@ impl ServerState {
 
     /// `current` is the last server that had the cluster's marker.
     pub(super) fn check(&self, marker: Marker, current: Option<&Self>) -> Result<(), WrongServer> {
+        if self.has_fenced {
+            return Err(WrongServer::Fenced);
+        }
+
         // A standby takes no writes, and may still get the marker.
         if self.has_marker || self.is_standby {
             return Ok(());
@@ -115,15 +127,20 @@ impl ServerState {
     }
 }
 
-fn select_markers(marker: Option<Marker>) -> String {
+fn select_markers(marker: Option<Marker>, cluster: Option<Uuid>) -> String {
     let has_marker = match marker {
         Some(Marker { writer, sequence }) => {
             format!("EXISTS (SELECT FROM markers WHERE writer = '{writer}' AND sequence >= {sequence})")
         }
         None => "true".to_owned(),
     };
+    let has_fenced = match cluster {
+        Some(cluster) => format!("EXISTS (SELECT FROM replaced_clusters WHERE cluster = '{cluster}')"),
+        None => "false".to_owned(),
+    };
     format!(
-        "SELECT (SELECT id FROM database_id), hub_millis(max(complete_until)) AS marked_at, {has_marker} AS has_marker FROM markers"
+        "SELECT (SELECT id FROM database_id), hub_millis(max(complete_until)) AS marked_at, {has_marker} AS has_marker, \
+         {has_fenced} AS has_fenced FROM markers"
     )
 }
 

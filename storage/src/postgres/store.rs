@@ -59,6 +59,12 @@ impl Store {
         self.inner.write_health.partitions_run_out().then_some(PARTITION_RIGHTS_HINT)
     }
 
+    /// Whether another cluster has taken over the database, so that this one can never use it again.
+    #[must_use]
+    pub fn is_cluster_replaced(&self) -> bool {
+        self.inner.connector.is_replaced()
+    }
+
     /// What holds a snapshot so old that messages can be late, such as `session 71 of "backup" (pg_dump)`.
     #[must_use]
     pub fn old_snapshot_holder(&self) -> Option<String> {

@@ -220,7 +220,14 @@ fn cluster_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
         found.extend(troubles.iter().filter_map(|trouble| check_finding(node, trouble)));
     }
     if let Some(restore_hold) = &inputs.state.restore_hold {
-        let explanation = "the cluster was restored from a backup and delivers nothing yet";
+        // An external database has its own history, and shows as `data_loss` if that is older.
+        let messages = if inputs.state.database.marker.is_some() { "" } else { "messages, " };
+        let explanation = format!(
+            "the cluster was restored and delivers nothing yet. Whatever came after {} may be lost: {messages}sagas, \
+             signals, transactions, erasures, and changes to services, secrets, subscriptions, schedules, access rules and \
+             revocations",
+            restore_hold.backup_at
+        );
         let finding =
             Finding::new("cluster_resume", Severity::Critical, explanation, &command::cluster_resume());
         let messages = inputs.backlogs.values().map(|backlog| backlog.depth).sum();

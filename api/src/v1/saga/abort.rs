@@ -139,6 +139,8 @@ async fn abort_found(hub: &Hub, change: &ChangeRequest, found: FoundSaga) -> Res
         if !found.saga.is_rolling_back() {
             return Err(too_late(&found.saga));
         }
+        found.await_copy(hub).await?;
+
         let status = if found.saga.is_abort_pending { StatusCode::ACCEPTED } else { StatusCode::OK };
         found.respond(hub, &change.caller, status).await
     };

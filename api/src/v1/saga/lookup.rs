@@ -180,6 +180,11 @@ impl FoundSaga {
         self.refresh(hub);
     }
 
+    /// Comes before a signal or an abort is acknowledged.
+    pub(super) async fn await_copy(&self, hub: &Hub) -> Result<(), Problem> {
+        hub.await_copy(self.revision).await
+    }
+
     fn refresh(&mut self, hub: &Hub) {
         let state = hub.view.current();
         if let Some(saga) = state.sagas.get(self.saga.id).filter(|_| state.revision > self.revision) {

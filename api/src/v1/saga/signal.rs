@@ -189,7 +189,10 @@ async fn signal_found(
 
     let work = async {
         match store(hub, found, &signal).await? {
-            Ok(found) => found.respond(hub, &change.caller, StatusCode::OK).await,
+            Ok(found) => {
+                found.await_copy(hub).await?;
+                found.respond(hub, &change.caller, StatusCode::OK).await
+            }
             Err(refused @ Refused::LateSignal { status }) => {
                 record_late(hub, &saga, name, &signal).await?;
                 Err(Problem::from(refused).saga(saga.id, status))

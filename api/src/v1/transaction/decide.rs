@@ -165,7 +165,7 @@ pub(super) async fn await_commit(hub: &Hub, mut found: FoundTransaction) -> Resu
     }
     found.transaction = wait(hub, &found.transaction, WaitUntil::Decided, hub.long_deadline()).await;
     match found.transaction.decision().map(|decision| decision.outcome) {
-        Some(Outcome::Committed) => Ok(await_phase2(hub, found, Outcome::Committed, has_lost_message).await),
+        Some(Outcome::Committed) => await_phase2(hub, found, Outcome::Committed, has_lost_message).await,
         Some(Outcome::Aborted) => Err(rolled_back(&found.transaction)),
         None => Err(undecided(hub, &found.transaction)),
     }
@@ -177,15 +177,20 @@ async fn await_phase2(
     mut found: FoundTransaction,
     outcome: Outcome,
     has_lost_message: bool,
-) -> Response {
+) -> Result<Response, Problem> {
     let deadline = hub.clock.instant() + hub.options.get().transaction_wait;
     found.transaction = wait(hub, &found.transaction, WaitUntil::Ended, deadline).await;
     let done = found.transaction.status().is_final();
     let status = if done { StatusCode::OK } else { StatusCode::ACCEPTED };
 
+    // A cluster that is restored without the decision would roll back. One that was sent has been copied.
+    if let Some(decision) = found.transaction.decision().filter(|_| outcome == Outcome::Committed && !done) {
+        hub.await_copy(decision.index).await.map_err(|problem| problem.transaction(&found.transaction))?;
+    }
+
     let mut view = DecidedView::new(&found.transaction, outcome, hub.view.current().database.loss.as_ref());
     view.message_lost |= has_lost_message;
-    found.respond(hub, (status, Json(view)).into_response())
+    Ok(found.respond(hub, (status, Json(view)).into_response()))
 }
 
 /// The transaction in the path, and its expected version.
@@ -304,7 +309,7 @@ pub(super) async fn roll_back(
     let command = TransactionCommand::RollBack { id, by };
     let found = propose_as_owner(&hub, &change, id, "transaction.rollback", command).await?;
     match found.transaction.decision().map(|decision| decision.outcome) {
-        Some(Outcome::Aborted) => Ok(await_phase2(&hub, found, Outcome::Aborted, false).await),
+        Some(Outcome::Aborted) => await_phase2(&hub, found, Outcome::Aborted, false).await,
         Some(Outcome::Committed) => {
             let detail = "the transaction is committed, for good";
             Err(Problem::new(code::COMMITTED, detail).transaction(&found.transaction))

@@ -13,6 +13,7 @@ mod postgres;
 mod rabbitmq;
 mod redis;
 mod rollout;
+mod site_loss;
 mod startup_errors;
 mod write_blockers;
 

@@ -13,6 +13,7 @@ mod frozen;
 mod job;
 mod owned_service;
 mod record;
+mod records;
 mod registration;
 mod reply;
 mod saga;
@@ -29,6 +30,7 @@ mod topic;
 mod transaction;
 mod transaction_command;
 
+pub use records::RecordChange;
 pub use saga::saga_from_bytes;
 pub(super) use saga::saga_to_bytes;
 pub(super) use saga_tagged::{late_signal_from_bytes, late_signal_to_bytes};

@@ -229,95 +229,7 @@ pub(in crate::control) fn encode_snapshot(
     let mut out = BytesMut::new();
     let nil = RequestId(Uuid::nil());
     header(state, requests).write(nil, &mut out);
-    for member in state.members.values() {
-        Envelope::required(KIND_SNAPSHOT_MEMBER, 1, &MemberV1::from(member)).write(nil, &mut out);
-    }
-    for service in state.services.values() {
-        service::encode(service).write(nil, &mut out);
-    }
-    let sagas =
-        state.sagas.open().values().chain(state.sagas.ended().values()).map(|one| saga::snapshot_part(one));
-    for part in topic::snapshot_parts(state).chain(sagas).chain(schedule::snapshot_parts(state)) {
-        part.write(nil, &mut out);
-    }
-    for part in access::snapshot_parts(state) {
-        part.write(nil, &mut out);
-    }
-    for (service, record) in &state.breakers {
-        let body = BreakerV1 { service: service.clone(), record: RecordV1::from(&**record) };
-        Envelope::required(KIND_SNAPSHOT_BREAKER, 1, &body).write(nil, &mut out);
-    }
-    for (service, decisions) in &state.decisions {
-        let body = DecisionsV1::new(service, decisions);
-        Envelope::required(KIND_SNAPSHOT_DECISIONS, 1, &body).write(nil, &mut out);
-        if let Some(settings) = decisions.settings.as_deref() {
-            let label = decisions.label.as_deref().map(str::to_owned);
-            let body = KeptSettingsV1 { service: service.to_string(), settings: settings.into(), label };
-            tagged::envelope(KIND_SNAPSHOT_KEPT_SETTINGS, 1, &body).write(nil, &mut out);
-        }
-    }
-    for transaction in state.transactions.all().values() {
-        transaction_part(transaction).write(nil, &mut out);
-    }
-    if let Some(pause) = &state.transactions.pause {
-        Envelope::required(KIND_SNAPSHOT_PAUSE, 1, &PauseV1::from(pause.clone())).write(nil, &mut out);
-    }
-    if let Some(RestoreHold { backup_at }) = state.restore_hold {
-        Envelope::required(KIND_SNAPSHOT_RESTORE_HOLD, 1, &RestoreHoldV1 { backup_at }).write(nil, &mut out);
-    }
-    if state.formats > Formats::default() {
-        let number = state.formats.number();
-        let part = match state.upgraded_at {
-            None => Envelope::required(KIND_SNAPSHOT_FORMATS, 1, &number),
-            Some(upgraded_at) => {
-                Envelope::required(KIND_SNAPSHOT_FORMATS, 2, &FormatsV2 { number, upgraded_at })
-            }
-        };
-        part.write(nil, &mut out);
-    }
-    if state.keeps_dead_letters {
-        Envelope::required(KIND_SNAPSHOT_KEEPS_DEAD_LETTERS, 1, &true).write(nil, &mut out);
-    }
-    if state.limits_history_by_default {
-        Envelope::required(KIND_SNAPSHOT_HISTORY_LIMIT, 1, &true).write(nil, &mut out);
-    }
-    if let Some(formats) = state.founded_with {
-        Envelope::required(KIND_SNAPSHOT_FOUNDED_WITH, 1, &formats.number()).write(nil, &mut out);
-    }
-    if state.database != DatabaseState::default() {
-        Envelope::required(KIND_SNAPSHOT_DATABASE, 1, &DatabaseStateV1::from(state.database.clone()))
-            .write(nil, &mut out);
-    }
-    if !state.restored_sagas.is_empty() {
-        Envelope::required(KIND_SNAPSHOT_RESTORED_SAGAS, 1, &state.restored_sagas).write(nil, &mut out);
-    }
-    if let Some(at) = state.restored_at {
-        Envelope::required(KIND_SNAPSHOT_RESTORED_AT, 1, &at).write(nil, &mut out);
-    }
-    if !state.deleted_topics.is_empty() {
-        Envelope::required(KIND_SNAPSHOT_DELETED_TOPICS, 1, &state.deleted_topics).write(nil, &mut out);
-    }
-    if !state.replaced_topics.is_empty() {
-        Envelope::required(KIND_SNAPSHOT_REPLACED_TOPICS, 1, &state.replaced_topics).write(nil, &mut out);
-    }
-    if !state.publications_only.is_empty() {
-        Envelope::required(KIND_SNAPSHOT_PUBLICATIONS_ONLY, 1, &state.publications_only).write(nil, &mut out);
-    }
-    for part in topic::backfill_parts(state) {
-        part.write(nil, &mut out);
-    }
-    if !state.disabled_schedules.is_empty() {
-        Envelope::required(KIND_SNAPSHOT_DISABLED_SCHEDULES, 1, &state.disabled_schedules)
-            .write(nil, &mut out);
-    }
-    for one in state.jobs.all().values() {
-        job::snapshot_part(one).write(nil, &mut out);
-    }
-    if !state.origins.is_empty() {
-        let body = OriginsV1 { clusters: state.origins.to_vec() };
-        let part = Envelope { flags: FLAG_IGNORABLE, ..Envelope::required(KIND_SNAPSHOT_ORIGINS, 1, &body) };
-        part.write(nil, &mut out);
-    }
+    write_parts(state, &mut out);
     if let Some(hash) = replica_hash {
         Envelope::required(KIND_SNAPSHOT_REPLICA_HASH, 1, &hash).write(nil, &mut out);
     }
@@ -333,6 +245,99 @@ pub(in crate::control) fn encode_snapshot(
             return out.into();
         }
         Envelope::required(KIND_SNAPSHOT_REQUESTS, 1, &RequestsV1 { requests }).write(nil, &mut out);
+    }
+}
+
+/// Writes all that the header does not hold of a state.
+pub(super) fn write_parts(state: &State, out: &mut BytesMut) {
+    let nil = RequestId(Uuid::nil());
+    for member in state.members.values() {
+        Envelope::required(KIND_SNAPSHOT_MEMBER, 1, &MemberV1::from(member)).write(nil, out);
+    }
+    for service in state.services.values() {
+        service::encode(service).write(nil, out);
+    }
+    let sagas =
+        state.sagas.open().values().chain(state.sagas.ended().values()).map(|one| saga::snapshot_part(one));
+    for part in topic::snapshot_parts(state).chain(sagas).chain(schedule::snapshot_parts(state)) {
+        part.write(nil, out);
+    }
+    for part in access::snapshot_parts(state) {
+        part.write(nil, out);
+    }
+    for (service, record) in &state.breakers {
+        let body = BreakerV1 { service: service.clone(), record: RecordV1::from(&**record) };
+        Envelope::required(KIND_SNAPSHOT_BREAKER, 1, &body).write(nil, out);
+    }
+    for (service, decisions) in &state.decisions {
+        let body = DecisionsV1::new(service, decisions);
+        Envelope::required(KIND_SNAPSHOT_DECISIONS, 1, &body).write(nil, out);
+        if let Some(settings) = decisions.settings.as_deref() {
+            let label = decisions.label.as_deref().map(str::to_owned);
+            let body = KeptSettingsV1 { service: service.to_string(), settings: settings.into(), label };
+            tagged::envelope(KIND_SNAPSHOT_KEPT_SETTINGS, 1, &body).write(nil, out);
+        }
+    }
+    for transaction in state.transactions.all().values() {
+        transaction_part(transaction).write(nil, out);
+    }
+    if let Some(pause) = &state.transactions.pause {
+        Envelope::required(KIND_SNAPSHOT_PAUSE, 1, &PauseV1::from(pause.clone())).write(nil, out);
+    }
+    if let Some(RestoreHold { backup_at }) = state.restore_hold {
+        Envelope::required(KIND_SNAPSHOT_RESTORE_HOLD, 1, &RestoreHoldV1 { backup_at }).write(nil, out);
+    }
+    if state.formats > Formats::default() {
+        let number = state.formats.number();
+        let part = match state.upgraded_at {
+            None => Envelope::required(KIND_SNAPSHOT_FORMATS, 1, &number),
+            Some(upgraded_at) => {
+                Envelope::required(KIND_SNAPSHOT_FORMATS, 2, &FormatsV2 { number, upgraded_at })
+            }
+        };
+        part.write(nil, out);
+    }
+    if state.keeps_dead_letters {
+        Envelope::required(KIND_SNAPSHOT_KEEPS_DEAD_LETTERS, 1, &true).write(nil, out);
+    }
+    if state.limits_history_by_default {
+        Envelope::required(KIND_SNAPSHOT_HISTORY_LIMIT, 1, &true).write(nil, out);
+    }
+    if let Some(formats) = state.founded_with {
+        Envelope::required(KIND_SNAPSHOT_FOUNDED_WITH, 1, &formats.number()).write(nil, out);
+    }
+    if state.database != DatabaseState::default() {
+        Envelope::required(KIND_SNAPSHOT_DATABASE, 1, &DatabaseStateV1::from(state.database.clone()))
+            .write(nil, out);
+    }
+    if !state.restored_sagas.is_empty() {
+        Envelope::required(KIND_SNAPSHOT_RESTORED_SAGAS, 1, &state.restored_sagas).write(nil, out);
+    }
+    if let Some(at) = state.restored_at {
+        Envelope::required(KIND_SNAPSHOT_RESTORED_AT, 1, &at).write(nil, out);
+    }
+    if !state.deleted_topics.is_empty() {
+        Envelope::required(KIND_SNAPSHOT_DELETED_TOPICS, 1, &state.deleted_topics).write(nil, out);
+    }
+    if !state.replaced_topics.is_empty() {
+        Envelope::required(KIND_SNAPSHOT_REPLACED_TOPICS, 1, &state.replaced_topics).write(nil, out);
+    }
+    if !state.publications_only.is_empty() {
+        Envelope::required(KIND_SNAPSHOT_PUBLICATIONS_ONLY, 1, &state.publications_only).write(nil, out);
+    }
+    for part in topic::backfill_parts(state) {
+        part.write(nil, out);
+    }
+    if !state.disabled_schedules.is_empty() {
+        Envelope::required(KIND_SNAPSHOT_DISABLED_SCHEDULES, 1, &state.disabled_schedules).write(nil, out);
+    }
+    for one in state.jobs.all().values() {
+        job::snapshot_part(one).write(nil, out);
+    }
+    if !state.origins.is_empty() {
+        let body = OriginsV1 { clusters: state.origins.to_vec() };
+        let part = Envelope { flags: FLAG_IGNORABLE, ..Envelope::required(KIND_SNAPSHOT_ORIGINS, 1, &body) };
+        part.write(nil, out);
     }
 }
 
@@ -379,7 +384,7 @@ pub(in crate::control) fn decode_snapshot(mut bytes: Bytes) -> Result<Machine, C
     }
 }
 
-fn decode_part(machine: &mut Machine, envelope: &Envelope) -> Result<(), CodecError> {
+pub(super) fn decode_part(machine: &mut Machine, envelope: &Envelope) -> Result<(), CodecError> {
     let Machine { state, requests, replica_hash } = machine;
 
     match (envelope.kind, envelope.version) {

@@ -534,6 +534,7 @@ fn run(steps: &[Step], tamper: fn(&mut Submitted<Command>)) -> Result<(), String
     for step in steps {
         let commands = match step {
             Step::Snapshot => {
+                super::assert_records_are_complete(machine.state());
                 let copy = Machine::decode(machine.encode().into()).map_err(|error| error.to_string())?;
                 if copy != machine {
                     return Err(format!("a copy differs: {:?}", copy.state()));

@@ -142,6 +142,7 @@ proptest! {
                     prop_assert_eq!(&harness.job(), &before);
                 }
                 Event::Restart => {
+                    super::assert_records_are_complete(harness.machine.state());
                     let copy = Machine::decode(harness.machine.encode().into()).unwrap();
                     prop_assert_eq!(&copy, &harness.machine);
                     harness.machine = copy;

@@ -15,11 +15,23 @@ mod outlier;
 mod retry_budget;
 mod transaction;
 
-use hub_core::control::Registration;
+use hub_core::control::{Machine, RecordChange, Registration, State};
 use hub_core::delivery::RetryPolicy;
 use hub_core::id::ServiceName;
 use hub_core::registry::{DeliverySettings, HealthCheck, Instance, Service};
 use hub_core::time::Timestamp;
+
+/// Panics unless the records of a state add up to it, in whatever order they are read.
+fn assert_records_are_complete(state: &State) {
+    let mut records = Vec::new();
+    state.record_changes(&State::default(), |change| match change {
+        RecordChange::Added(record) => records.push(record),
+        RecordChange::Removed(_) => panic!("the default state has a record"),
+    });
+
+    let copy = Machine::from_records(state.root_record().into(), records.into_iter().rev()).unwrap();
+    assert_eq!(copy.state(), state);
+}
 
 /// A registration that says nothing but the name.
 fn registration(name: ServiceName) -> Registration {

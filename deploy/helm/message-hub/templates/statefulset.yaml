@@ -50,6 +50,9 @@ spec:
             {{- if .Values.tls.clients }}
             - { name: MESSAGE_HUB_CA_FILE, value: /tls/ca.crt }
             {{- end }}
+          # For `backup restore --from-database`.
+          envFrom:
+            - secretRef: { name: {{ include "message-hub.secretName" . }} }
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts: {{- include "message-hub.mounts" . | nindent 12 }}
       {{- end }}

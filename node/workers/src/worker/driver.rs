@@ -13,8 +13,8 @@ use hub_core::control::{Command, Refusal, Reply, State};
 use hub_core::id::{RequestId, ServiceName};
 use hub_core::message::NewMessage;
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, Clock, ConsumerQueue, MessageStore, ProposeError, ReadError,
-    Replicator, StoreError, Submitted,
+    AcceptMode, AcceptRefusal, Accepted, Clock, ConsumerQueue, CopyBarrier, MessageStore, ProposeError,
+    ReadError, Replicator, StoreError, Submitted,
 };
 use hub_core::reloadable::Reloadable;
 use hub_core::stats::Recorder;
@@ -50,6 +50,8 @@ pub struct Ports {
     pub registry: Registry,
     /// Proposes commands, and names the leader.
     pub control: Arc<dyn Replicator<Command, Reply>>,
+    /// Holds back what the copy of the control state does not have yet.
+    pub copy: Arc<dyn CopyBarrier>,
     /// The message store.
     pub store: Arc<dyn MessageStore>,
     /// Their states.
@@ -69,6 +71,13 @@ impl Ports {
 
     pub(super) fn max_age(&self, target: &ServiceName) -> Duration {
         self.registry.borrow().max_age(target).unwrap_or_else(|| *self.max_age.get())
+    }
+
+    /// Waits until the copy of the control state has all that this node has applied. After a restore from
+    /// the database, the cluster then knows of what is done next.
+    pub(super) async fn await_copy(&self) {
+        let revision = self.registry.borrow().revision;
+        self.copy.wait_for(revision).await;
     }
 
     /// Proposes a command whose repeats have no effect, so that it needs no request id.

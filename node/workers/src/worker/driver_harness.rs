@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::driver::Ports;
 use super::embedded_store::EmbeddedStore;
-use super::fake_control::FakeControl;
+use super::fake_control::{FakeControl, FakeCopy};
 use crate::lifecycle::{ShutdownTokens, Worker};
 
 pub(super) const DAY: Duration = Duration::from_secs(86_400);
@@ -50,6 +50,7 @@ pub(super) struct DriverHarness {
     workers: JoinSet<()>,
     pub(super) ports: Ports,
     pub(super) control: Arc<FakeControl>,
+    pub(super) copy: Arc<FakeCopy>,
     pub(super) embedded: EmbeddedStore,
 }
 
@@ -57,16 +58,18 @@ impl DriverHarness {
     pub(super) async fn new(backlog: BacklogLimits) -> Self {
         let embedded = EmbeddedStore::open(backlog).await;
         let control = FakeControl::new(NodeId(1), &embedded.clock);
+        let copy = FakeCopy::new();
         let ports = Ports {
             stats: Recorder::new(embedded.clock.clone()),
             registry: control.state.subscribe(),
             control: control.clone(),
+            copy: copy.clone(),
             store: embedded.store.clone(),
             queue: embedded.store.clone(),
             max_age: DAY.into(),
             clock: Arc::new(DayAhead(embedded.clock.clone())),
         };
-        Self { workers: JoinSet::new(), ports, control, embedded }
+        Self { workers: JoinSet::new(), ports, control, copy, embedded }
     }
 
     pub(super) fn spawn(&mut self, worker: impl Worker) {

@@ -10,12 +10,39 @@ use hub_core::control::{Command, Formats, Machine, Registration, Reply, State};
 use hub_core::delivery::RetryPolicy;
 use hub_core::id::{NodeId, RequestId};
 use hub_core::port::{
-    Clock, Committed, Entry, Leadership, MemoryMachine, ProposeError, ReadError, Replicator, Submitted,
+    Clock, Committed, CopyBarrier, Entry, Leadership, MemoryMachine, ProposeError, ReadError, Replicator,
+    Submitted,
 };
 use hub_core::registry::{DeliverySettings, HealthCheck};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
+
+/// A copy of the control state that has everything, until a test holds it back.
+pub(crate) struct FakeCopy {
+    /// The revision that it has.
+    pub(crate) copied: watch::Sender<u64>,
+    wanted: watch::Sender<u64>,
+}
+
+impl FakeCopy {
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::new(Self { copied: watch::Sender::new(u64::MAX), wanted: watch::Sender::new(0) })
+    }
+
+    /// Returns once somebody waits for this revision or a later one.
+    pub(crate) async fn is_awaited(&self, revision: u64) {
+        self.wanted.subscribe().wait_for(|wanted| *wanted >= revision).await.unwrap();
+    }
+}
+
+#[async_trait]
+impl CopyBarrier for FakeCopy {
+    async fn wait_for(&self, revision: u64) {
+        self.wanted.send_modify(|wanted| *wanted = revision.max(*wanted));
+        self.copied.subscribe().wait_for(|copied| *copied >= revision).await.unwrap();
+    }
+}
 
 /// The group.
 pub(crate) struct FakeControl {

@@ -5,6 +5,7 @@ pub mod backlog_gauges;
 pub mod breaker;
 pub mod breaker_state;
 pub mod consumers;
+pub mod control_copy;
 mod dead_letter_log;
 pub mod delivery;
 pub mod driver;

@@ -26,6 +26,7 @@ const MIGRATIONS: &[Migration] = &[
     migration!("postgres", "0014_database_id_comment", "0.3.0"),
     migration!("postgres", "0015_partition_functions", "0.4.0"),
     migration!("postgres", "0016_views", "0.2.0"),
+    migration!("postgres", "0017_control_copy", "0.5.0"),
 ];
 
 #[cfg(test)]

@@ -64,6 +64,10 @@ struct ExpectsMarker {
 
 #[async_trait]
 impl ControlReader for ExpectsMarker {
+    fn cluster(&self) -> Option<Uuid> {
+        None
+    }
+
     fn marker(&self) -> Option<Marker> {
         *self.known.lock()
     }

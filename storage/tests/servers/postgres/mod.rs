@@ -7,6 +7,7 @@ mod bulk;
 mod clock_skew;
 mod conformance;
 mod connections;
+mod control_copy;
 mod encoding;
 mod faults;
 mod harness;

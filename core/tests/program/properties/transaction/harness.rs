@@ -133,6 +133,7 @@ impl Harness {
             }
             Step::Elect => self.at.term += 1,
             Step::Snapshot => {
+                crate::properties::assert_records_are_complete(self.machine.state());
                 let copy =
                     Machine::decode(self.machine.encode().into()).map_err(|error| error.to_string())?;
                 if copy != self.machine {

@@ -54,6 +54,9 @@ impl<'a> EndAnnouncer<'a> {
 
         let changed = current.sagas.ended_since(&announced.sagas);
         let messages: Vec<_> = changed.filter_map(|saga| self.message(saga)).collect();
+        if !messages.is_empty() {
+            self.ports.await_copy().await;
+        }
         for batch in messages.chunks(BATCH_SIZE) {
             self.store(batch).await?;
         }

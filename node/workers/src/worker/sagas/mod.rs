@@ -99,6 +99,8 @@ impl SagaDriver {
         ends: &EndAnnouncer<'_>,
     ) -> Result<Archived, StepError> {
         let state = self.ports.registry.borrow().clone();
+        self.ports.copy.wait_for(state.revision).await;
+
         let rewound_at = state.database.rewound_at;
         let now = self.ports.clock.now();
         let forget_until = now.minus(RETENTION);

@@ -39,6 +39,8 @@ impl MoveRunner {
     }
 
     pub(super) async fn run(self: Arc<Self>, saga: Arc<Saga>) {
+        self.ports.await_copy().await;
+
         // Most moves are new, so the first instruction needs no read.
         let mut first = saga.is_active().then_some(Instruction::Send);
         let mut backoff = RETRY_BACKOFF;

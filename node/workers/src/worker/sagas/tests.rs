@@ -359,3 +359,22 @@ async fn an_abort_is_refused_once_a_consumer_has_the_pivot_and_the_saga_complete
     fixture.ack(&pivot, "").await;
     fixture.reaches(Status::Completed).await;
 }
+
+#[tokio::test]
+async fn neither_a_step_nor_the_end_message_is_sent_before_the_copy_has_the_saga() {
+    let fixture = Fixture::start(DAY).await;
+    let harness = &fixture.harness;
+
+    for (sent, action) in [(1, "do a"), (2, "do b")] {
+        let leased = fixture.receive(action).await;
+        let copied = harness.state().revision;
+        harness.copy.copied.send_replace(copied);
+        fixture.ack(&leased, "1").await;
+
+        harness.copy.is_awaited(copied + 1).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert_eq!(harness.messages().await.len(), sent, "after {action}");
+        harness.copy.copied.send_replace(u64::MAX);
+    }
+    fixture.receive("ended").await;
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use hub_core::control::{Command, Reply, State};
 use hub_core::id::NodeId;
-use hub_core::port::{Clock, IdSource, Leadership, Replicator, Tracer, TransactionStore};
+use hub_core::port::{Clock, CopyBarrier, IdSource, Leadership, Replicator, Tracer, TransactionStore};
 use hub_outbound::Outbound;
 
 use super::caller::ParticipantCaller;
@@ -37,6 +37,8 @@ pub struct Ports {
     pub store: Arc<dyn TransactionStore>,
     /// Shows whether the store has lost writes.
     pub markers: Markers,
+    /// Holds back what the copy of the control state does not have yet.
+    pub copy: Arc<dyn CopyBarrier>,
     /// Calls participants.
     pub outbound: Outbound,
     /// Their breakers.

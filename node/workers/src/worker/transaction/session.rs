@@ -46,6 +46,8 @@ const MAX_RETAINED_SPLITS: usize = 10_000;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The reason that is recorded for a missing vote. It counts as a no.
 pub(super) const VOTE_TIMEOUT_REASON: &str = "it did not vote in time";
+/// The same if the fault is not the participant's.
+pub(super) const NOT_ASKED_REASON: &str = "it was not asked, because the hub's database was unavailable";
 
 /// A finished task.
 enum Completion {
@@ -65,6 +67,8 @@ enum Completion {
 struct Votes {
     votes: Vec<(BranchId, Vote)>,
     missing: usize,
+    /// The requests wait until the copy of the control state has this revision.
+    revision: u64,
     _cancel: DropGuard,
 }
 
@@ -76,6 +80,8 @@ pub(super) struct Session<'a> {
     began: Timestamp,
     /// The state that was followed last.
     seen: Transactions,
+    /// Its log index.
+    revision: u64,
     /// No state was followed yet. An earlier leader has counted the decisions in the first one.
     first: bool,
     votes: HashMap<TransactionId, Votes>,
@@ -105,6 +111,7 @@ impl<'a> Session<'a> {
             term,
             began: ports.clock.now(),
             seen: Transactions::default(),
+            revision: 0,
             first: true,
             votes: HashMap::new(),
             sending_decisions: HashMap::new(),
@@ -125,8 +132,13 @@ impl<'a> Session<'a> {
     pub(super) async fn run(mut self) {
         let mut registry = self.ports.registry.clone();
         loop {
-            let now = registry.borrow_and_update().transactions.clone();
-            self.on_state_change(now);
+            let (transactions, revision) = {
+                let state = registry.borrow_and_update();
+                (state.transactions.clone(), state.revision)
+            };
+            self.revision = revision;
+            self.on_state_change(transactions);
+
             let wait = self.start_due_work();
             tokio::select! {
                 Some(completion) = self.work.next(), if !self.work.is_empty() => {
@@ -236,7 +248,8 @@ impl<'a> Session<'a> {
         let id = transaction.id;
         let ends = participants().map(|participant| (participant.id.clone(), BranchEnd::Done)).collect();
         let cancel = CancellationToken::new().drop_guard();
-        self.votes.insert(id, Votes { votes: Vec::new(), missing: 0, _cancel: cancel });
+        self.votes
+            .insert(id, Votes { votes: Vec::new(), missing: 0, revision: self.revision, _cancel: cancel });
         self.steps.extend([DriverStep::Voted { id, votes }, DriverStep::Acknowledged { id, ends }]);
         true
     }
@@ -261,7 +274,8 @@ impl<'a> Session<'a> {
             Completion::Searched
         };
         self.work.push(work.boxed());
-        let votes = Votes { votes: Vec::new(), missing: 0, _cancel: cancel.drop_guard() };
+        let votes =
+            Votes { votes: Vec::new(), missing: 0, revision: self.revision, _cancel: cancel.drop_guard() };
         self.votes.insert(transaction.id, votes);
     }
 
@@ -272,14 +286,20 @@ impl<'a> Session<'a> {
             let task = self.task(transaction, branch, deadline);
             let caller = Arc::clone(self.caller);
             let stop = cancel.clone();
+            let copied = self.await_copy();
             let work = async move {
-                let vote = stop.run_until_cancelled(caller.collect_vote(&task)).await.flatten();
+                let vote = async {
+                    copied.await;
+                    caller.collect_vote(&task).await
+                };
+                let vote = stop.run_until_cancelled(vote).await.flatten();
                 Completion::Voted(task.transaction.id, task.participant.id, vote)
             };
             self.work.push(work.boxed());
         }
         let missing = transaction.branches.len();
-        let votes = Votes { votes: Vec::new(), missing, _cancel: cancel.drop_guard() };
+        let votes =
+            Votes { votes: Vec::new(), missing, revision: self.revision, _cancel: cancel.drop_guard() };
         self.votes.insert(transaction.id, votes);
     }
 
@@ -306,8 +326,10 @@ impl<'a> Session<'a> {
         let stop = CancellationToken::new();
         let key = (transaction.id, branch.participant.id.clone());
         self.sending_decisions.insert(key, stop.clone().drop_guard());
+        let copied = self.await_copy();
         let work = async move {
             let sent = async {
+                copied.await;
                 caller.wait_before_resend(&task.participant.service, after).await;
                 caller.send_decision(&task, call).await
             };
@@ -315,6 +337,13 @@ impl<'a> Session<'a> {
             Completion::DecisionSent(task.transaction.id, task.participant.id, end)
         };
         self.work.push(work.boxed());
+    }
+
+    /// Waits until the copy of the control state has the state that was followed last. A cluster that is
+    /// restored from the database then knows each prepared branch, and contradicts no decision.
+    fn await_copy(&self) -> impl Future<Output = ()> + use<> {
+        let (copy, revision) = (Arc::clone(&self.ports.copy), self.revision);
+        async move { copy.wait_for(revision).await }
     }
 
     fn task(&self, transaction: &Arc<Transaction>, branch: &Branch, deadline: Timestamp) -> BranchTask {
@@ -352,10 +381,13 @@ impl<'a> Session<'a> {
         if existing.missing == 0 || existing.votes.iter().any(|(_, vote)| matches!(vote, Vote::No { .. })) {
             return None;
         }
+
+        let were_asked = self.ports.copy.wait_for(existing.revision).now_or_never().is_some();
+        let reason = if were_asked { VOTE_TIMEOUT_REASON } else { NOT_ASKED_REASON };
         let mut votes = existing.votes.clone();
         for Branch { participant, .. } in &transaction.branches {
             if !existing.votes.iter().any(|(branch, _)| *branch == participant.id) {
-                votes.push((participant.id.clone(), Vote::No { reason: VOTE_TIMEOUT_REASON.into() }));
+                votes.push((participant.id.clone(), Vote::No { reason: reason.into() }));
             }
         }
         Some(DriverStep::Voted { id, votes })
@@ -400,9 +432,12 @@ impl<'a> Session<'a> {
             transactions.push(transaction);
         }
         let store = Arc::clone(&self.ports.store);
-        let deadline = self.ports.clock.instant() + WRITE_TIMEOUT;
+        let clock = Arc::clone(&self.ports.clock);
         let markers = self.ports.markers.clone();
+        let copied = self.await_copy();
         let work = async move {
+            copied.await;
+            let deadline = clock.instant() + WRITE_TIMEOUT;
             let sent = end_holds(&*store, &markers, &transactions, deadline).await;
             if let Err(error) = &sent {
                 log_failure!(%error, "messages of transactions could not be released or cancelled yet");

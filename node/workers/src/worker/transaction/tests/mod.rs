@@ -37,7 +37,7 @@ use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::{ShutdownTokens, Worker};
-use crate::worker::fake_control::FakeControl;
+use crate::worker::fake_control::{FakeControl, FakeCopy};
 use crate::worker::fake_network::Listener;
 use crate::worker::{breaker, fake_network};
 
@@ -46,6 +46,7 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Harness {
     control: Arc<FakeControl>,
+    copy: Arc<FakeCopy>,
     majority: Arc<Majority>,
     store: Arc<Store>,
     notifier: LocalNotifier,
@@ -69,6 +70,7 @@ impl Harness {
         let store = Arc::new(Store::default());
         let registry = control.state.subscribe();
         let breakers = breaker::tests::handle(registry.clone(), Arc::clone(&clock) as _);
+        let copy = FakeCopy::new();
         let ports = Ports {
             node: ME,
             registry: registry.clone(),
@@ -80,6 +82,7 @@ impl Harness {
             ids: Arc::new(Ids::new()),
             tracer: None,
             markers: crate::worker::markers::Markers::default(),
+            copy: Arc::clone(&copy) as _,
             metrics: prometheus::Registry::new(),
         };
         let coordinator = ports.build().unwrap();
@@ -91,7 +94,7 @@ impl Harness {
         tasks.spawn(coordinator.run(tokens.clone()));
         tasks.spawn(notifier.clone().run(tokens));
         let ids = Ids::new();
-        Self { control, majority, store, notifier, clock, ids, breakers, ports, caller, _tasks: tasks }
+        Self { control, copy, majority, store, notifier, clock, ids, breakers, ports, caller, _tasks: tasks }
     }
 
     fn apply(&self, command: TransactionCommand) -> Arc<Transaction> {
@@ -500,4 +503,37 @@ async fn a_sender_that_is_silent_is_asked_once_a_round() {
         () = harness.resolve_held() => {}
     }
     assert_eq!(asked, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_a_prepare_nor_a_decision_is_sent_before_the_copy_has_it() {
+    let bank = FakeParticipant::start().await;
+    let harness = Harness::start(&[("bank", &bank)]);
+    harness.copy.copied.send_replace(0);
+
+    let transaction = harness.begin(&["bank"], Some(RequestedPhase::Commit), 60);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(bank.calls().is_empty(), "{:?}", bank.calls());
+
+    harness.copy.copied.send_replace(harness.control.state.borrow().revision);
+    let transaction = harness.wait(transaction, WaitUntil::Decided).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(bank.calls(), ["prepare"]);
+
+    harness.copy.copied.send_replace(u64::MAX);
+    harness.wait(transaction, WaitUntil::Ended).await;
+    assert_eq!(bank.calls(), ["prepare", "commit"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_cannot_be_copied_is_rolled_back_without_blaming_its_participant() {
+    let bank = FakeParticipant::start().await;
+    let harness = Harness::start(&[("bank", &bank)]);
+    harness.copy.copied.send_replace(0);
+
+    let transaction = harness.begin(&["bank"], Some(RequestedPhase::Commit), 20);
+    let decided = harness.wait(transaction, WaitUntil::Decided).await;
+
+    let not_asked = hub_core::transaction::Vote::No { reason: session::NOT_ASKED_REASON.into() };
+    assert_eq!((decision(&decided).0, &decided.branches[0].vote), (Outcome::Aborted, &Some(not_asked)));
 }
