@@ -233,4 +233,4 @@ def test_the_idempotency_key_of_a_compensated_saga_is_logged_with_key_as_the_cur
     send(outbox, checkout)
 
     assert len(target.call("GET", path)["items"]) == 1
-    assert_ignored(relay, 2, "compensated_repeat", f"{saga['id']}.*give the saga a `key`")
+    assert_ignored(relay, 2, "compensated_repeat", f"{saga['id']}.*name the saga with `key` alone")
