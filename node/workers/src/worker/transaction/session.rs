@@ -382,7 +382,9 @@ impl<'a> Session<'a> {
             return None;
         }
 
-        let were_asked = self.ports.copy.wait_for(existing.revision).now_or_never().is_some();
+        // A task that has used up its budget would find even a barrier pending that it has passed.
+        let barrier = tokio::task::unconstrained(self.ports.copy.wait_for(existing.revision));
+        let were_asked = barrier.now_or_never().is_some();
         let reason = if were_asked { VOTE_TIMEOUT_REASON } else { NOT_ASKED_REASON };
         let mut votes = existing.votes.clone();
         for Branch { participant, .. } in &transaction.branches {
