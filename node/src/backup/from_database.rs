@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use hub_core::control::{Machine, RestoreParams};
+use hub_core::control::Machine;
 use hub_core::error::code;
 use hub_core::port::{Clock, CopySource, Group, StateMachine as _};
 use hub_raft::{MemoryOptions, mark_at};
@@ -61,8 +61,7 @@ pub async fn restore_from_database(
     let source = copy.header.source;
     let generation = source.generation + 1;
     let new = NewCluster::begin(data, generation, StoreKind::Database, Some(copy.database))?;
-    let restore =
-        RestoreParams { cluster: new.cluster, incarnation: new.incarnation, backup_at: old.state().clock };
+    let restore = new.params(old.state().clock);
 
     let dir = new.folder.path().join(Group::Control.as_str()).join("snapshot");
     let (mut machine, view) = MemoryOptions { dir }.build::<Machine>()?;

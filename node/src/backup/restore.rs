@@ -53,11 +53,7 @@ pub async fn restore(backup: &File, data: &Path) -> Result<(Header, Restored), C
     let folder = &new.folder;
 
     let mut unpacked = unpack(backup, folder.path())?;
-    let restore = RestoreParams {
-        cluster: new.cluster,
-        incarnation: new.incarnation,
-        backup_at: header.cluster_time(),
-    };
+    let restore = new.params(header.cluster_time());
     let (state, applied, node) = unpacked.open_control(folder.path(), Some(&restore)).await?;
     init_log(folder, Group::Control, applied, node).await?;
     if let Some((_, applied)) = unpacked.open_messages(folder.path(), &state, Some(node)).await? {
@@ -71,7 +67,7 @@ pub async fn restore(backup: &File, data: &Path) -> Result<(Header, Restored), C
 pub(super) struct NewCluster {
     pub(super) folder: DataFolder,
     pub(super) cluster: u128,
-    pub(super) incarnation: u128,
+    incarnation: u128,
     identity: Identity,
 }
 
@@ -93,6 +89,10 @@ impl NewCluster {
             folder.database_pin().remember(database)?;
         }
         Ok(Self { folder, cluster, incarnation, identity })
+    }
+
+    pub(super) const fn params(&self, backup_at: Timestamp) -> RestoreParams {
+        RestoreParams { cluster: self.cluster, incarnation: self.incarnation, backup_at }
     }
 
     pub(super) fn finish(mut self, node: NodeId, state: &State) -> Result<Restored, CodedError> {

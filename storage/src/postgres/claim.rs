@@ -334,7 +334,7 @@ fn read_claimed(row: &PgRow, lease_end: Timestamp) -> Result<Claimed, PgError> {
 
 /// Which leases a search for due messages looks at.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Leases {
+pub(super) enum LeaseFilter {
     All,
     /// Behind an old snapshot, this skips the rows of all messages that were settled within their lease.
     Expired,
@@ -343,7 +343,7 @@ pub(super) enum Leases {
 /// Returns the targets with due messages, and when the next message becomes due, by this node's clock.
 pub(super) async fn due(
     inner: &Inner,
-    leases: Leases,
+    leases: LeaseFilter,
     deadline: Instant,
 ) -> Result<(Vec<ServiceName>, Option<Timestamp>), PgError> {
     expire_leases(inner, deadline).await?;
@@ -356,11 +356,11 @@ pub(super) async fn due(
     Ok((scan.due.into_iter().collect(), scan.next))
 }
 
-fn due_query(inner: &Inner, leases: Leases) -> PgQuery {
+fn due_query(inner: &Inner, leases: LeaseFilter) -> PgQuery {
     sqlx::query(DUE.as_str())
         .bind(inner.lease_scanner.floor())
         .bind(inner.floors.to_json())
-        .bind(leases == Leases::All)
+        .bind(leases == LeaseFilter::All)
 }
 
 /// Returns how long the first due message of each target has been waiting.
@@ -370,7 +370,7 @@ pub(super) async fn queue_delays(
 ) -> Result<Vec<(ServiceName, Duration)>, PgError> {
     let rows = inner
         .reads
-        .read("looking for the first waiting messages", deadline, || due_query(inner, Leases::Expired));
+        .read("looking for the first waiting messages", deadline, || due_query(inner, LeaseFilter::Expired));
     let mut waits = Vec::new();
     for row in &rows.await? {
         let is_lease = row::get::<Option<&str>>(row, "target")?.is_none();
@@ -392,7 +392,7 @@ struct DueScan {
     has_expired_lease: bool,
 }
 
-async fn scan_due(inner: &Inner, leases: Leases, deadline: Instant) -> Result<DueScan, PgError> {
+async fn scan_due(inner: &Inner, leases: LeaseFilter, deadline: Instant) -> Result<DueScan, PgError> {
     let now = inner.ports.clock.now();
     let rows = inner.work.read("looking for due messages", deadline, || due_query(inner, leases)).await?;
     let mut scan = DueScan::default();

@@ -142,7 +142,7 @@ impl ConsumerQueue for Store {
 
     async fn due_targets(&self) -> Result<Vec<ServiceName>, StoreError> {
         let inner = self.inner();
-        let due = claim::due(inner, claim::Leases::Expired, inner.default_deadline()).await;
+        let due = claim::due(inner, claim::LeaseFilter::Expired, inner.default_deadline()).await;
         Ok(due.map_err(PgError::into_read_error)?.0)
     }
 

@@ -53,9 +53,9 @@ impl QueuePosition {
 
 /// The lowest position in each queue.
 #[derive(Default)]
-struct Lowest(BTreeMap<(ServiceName, Priority), (Timestamp, MessageId)>);
+struct LowestPositions(BTreeMap<(ServiceName, Priority), (Timestamp, MessageId)>);
 
-impl Lowest {
+impl LowestPositions {
     fn add(&mut self, QueuePosition { target, priority, due, id }: QueuePosition) {
         let lowest = self.0.entry((target, priority)).or_insert((due, id));
         *lowest = (due, id).min(*lowest);
@@ -70,9 +70,9 @@ pub(super) struct Floors(Mutex<Option<State>>);
 struct State {
     /// The floor of the queues that `queues` lacks; `None` before the first scan.
     others: Option<Timestamp>,
-    queues: Lowest,
+    queues: LowestPositions,
     /// What has lowered the floors during the current scan, which may not have seen it.
-    concurrent: Lowest,
+    concurrent: LowestPositions,
     marks: MarkFloor,
 }
 
@@ -136,7 +136,7 @@ impl Floors {
         let mut state = self.0.lock();
         let Some(state) = state.as_mut() else { return Vec::new() };
 
-        state.concurrent = Lowest::default();
+        state.concurrent = LowestPositions::default();
         state.queues.0.keys().map(|(target, _)| target.clone()).collect()
     }
 

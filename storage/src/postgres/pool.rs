@@ -447,12 +447,13 @@ impl Pool {
                     .is_some_and(|at| now.saturating_duration_since(at) < RECENT_RESPONSE_WINDOW);
 
                 // A caller with more time may still get a connection.
-                let had_no_time = is_callers_timeout(started, deadline, now);
-                if had_no_time || (busy && now >= deadline) {
-                    if !had_no_time {
-                        state.record_failure(started);
-                    }
-                    return Err(PgError::Unreachable("the login did not end before the deadline".to_owned()));
+                let cut_off = || PgError::Unreachable("the login did not end before the deadline".to_owned());
+                if is_callers_timeout(started, deadline, now) {
+                    return Err(cut_off());
+                }
+                if busy && now >= deadline {
+                    state.record_failure(started);
+                    return Err(cut_off());
                 }
 
                 let server_full =

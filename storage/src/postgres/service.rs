@@ -117,7 +117,7 @@ async fn poll_due(inner: &Inner) {
         let seen = match &inner.ports.outbox {
             // The broker delivers due messages.
             Some(_) => claim::expire_leases(inner, inner.default_deadline()).await.map(drop),
-            None => claim::due(inner, claim::Leases::All, inner.default_deadline())
+            None => claim::due(inner, claim::LeaseFilter::All, inner.default_deadline())
                 .await
                 .map(|(due, later)| inner.signals.notify_due(due, later)),
         };

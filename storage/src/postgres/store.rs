@@ -369,7 +369,7 @@ impl DeliveryQueue for Store {
     }
 
     async fn due(&self) -> Result<(Vec<ServiceName>, Option<Timestamp>), StoreError> {
-        claim::due(&self.inner, claim::Leases::All, self.inner.default_deadline())
+        claim::due(&self.inner, claim::LeaseFilter::All, self.inner.default_deadline())
             .await
             .map_err(PgError::into_read_error)
     }

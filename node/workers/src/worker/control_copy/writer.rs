@@ -66,7 +66,7 @@ pub struct Ports {
 
 /// What the database has.
 #[derive(Clone, Copy)]
-struct Base {
+struct StoredVersion {
     version: Option<CopyVersion>,
     record_count: usize,
 }
@@ -199,7 +199,8 @@ impl CopyWriter {
     async fn lead(&self, key: &Arc<CopyKey>, term: u64, header: Option<CopyHeader>) -> Result<(), CopyError> {
         let Ports { store, control, clock, .. } = &self.ports;
         let stored = store.copy_record_ids(self.deadline(LONG_TIMEOUT)).await?;
-        let mut base = Base { version: header.map(|header| header.version), record_count: stored.len() };
+        let mut base =
+            StoredVersion { version: header.map(|header| header.version), record_count: stored.len() };
 
         // The state is then at least as new as the copy, even if this node has been deposed.
         control.read_barrier(self.deadline(CALL_TIMEOUT)).await?;
@@ -233,11 +234,11 @@ impl CopyWriter {
     async fn write(
         &self,
         key: &CopyKey,
-        base: Base,
+        base: StoredVersion,
         term: u64,
         state: &State,
         changes: Changes,
-    ) -> Result<Base, CopyError> {
+    ) -> Result<StoredVersion, CopyError> {
         let (added, removed) = changes.encrypt(key)?;
         let record_count = (base.record_count + added.len()).saturating_sub(removed.len());
         let timeout = if added.len() + removed.len() > MANY_RECORDS { LONG_TIMEOUT } else { CALL_TIMEOUT };
@@ -255,7 +256,7 @@ impl CopyWriter {
             CopyUpdate { base: base.version, source, has_open_work, root, record_count, added, removed };
 
         let version = self.ports.store.update_copy(update, self.deadline(timeout)).await?;
-        Ok(Base { version: Some(version.ok_or(CopyError::Changed)?), record_count })
+        Ok(StoredVersion { version: Some(version.ok_or(CopyError::Changed)?), record_count })
     }
 
     fn publish(&self, progress: Progress) {

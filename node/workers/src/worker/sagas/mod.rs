@@ -99,7 +99,7 @@ impl SagaDriver {
         ends: &EndAnnouncer<'_>,
     ) -> Result<Archived, StepError> {
         let state = self.ports.registry.borrow().clone();
-        self.ports.copy.wait_for(state.revision).await;
+        self.ports.await_copy().await;
 
         let rewound_at = state.database.rewound_at;
         let now = self.ports.clock.now();
