@@ -67,7 +67,8 @@ impl<'a> EndAnnouncer<'a> {
 
     fn message(&self, saga: &Saga) -> Option<NewMessage> {
         let target = &saga.definition.on_end.as_ref()?.target;
-        saga.end_message(self.ports.clock.now(), self.ports.max_age(target))
+        let formats = self.ports.registry.borrow().formats;
+        saga.end_message(formats, self.ports.clock.now(), self.ports.max_age(target))
     }
 
     async fn store(&self, messages: &[NewMessage]) -> Result<(), StepError> {
