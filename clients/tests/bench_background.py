@@ -1,6 +1,8 @@
 """Measures how background work affects other calls: `python bench_background.py SUBJECT COUNT [SETTING...]`.
 
 - `jobs`: runs each kind of job on COUNT messages at the highest rate, beside 50 sends a second.
+- `workers`: lets the fan-out, the saga driver and the retention work on COUNT messages or sagas, beside the
+  same sends.
 - `snapshot`: counts the blocks that PostgreSQL reads for a message, before and behind a snapshot with COUNT
   ended messages. Needs the setting `postgres.url`, with a server that has `pg_stat_statements` and that
   nothing else uses.
@@ -26,11 +28,14 @@ BATCH = 1_000
 MAX_RATE = 10_000
 SENDS_PER_SECOND = 50
 SAMPLE = 1_000
+RETENTION_SECONDS = 20
 BLOCKS_BY_STATEMENT = (
     "SELECT shared_blks_hit + shared_blks_read, calls, query FROM pg_stat_statements ORDER BY 1 DESC"
 )
 
 subject, count, settings = sys.argv[1], int(sys.argv[2]), sys.argv[3:]
+if subject == "workers":
+    settings.append(f"messages.retention={RETENTION_SECONDS}s")
 
 
 def call(method, path, body=None):
@@ -137,6 +142,54 @@ def bench_jobs():
     measure("backfill", backfill)
 
 
+# --- Workers -----------------------------------------------------------------------------------------------
+
+
+def start_saga(_):
+    step = {"target_service": "steps", "action": {"message_type": "t", "content": 1}}
+    call("POST", "sagas", {"sender_service": "shop", "steps": [step | {"name": name} for name in "ab"]})
+
+
+def complete_sagas():
+    while call("GET", "sagas?status=running&limit=1")["items"]:
+        drain("steps")
+    return count
+
+
+def fan_out():
+    call("PUT", "services/events/resume")
+    until(lambda: is_empty("events"), 600)
+    return count
+
+
+def await_deletion():
+    until(lambda: not call("GET", "messages?target_service=bulk&limit=1")["items"], 600)
+    return count
+
+
+def bench_workers():
+    for name in ("live", "bulk", "steps", "first", "second"):
+        call("POST", "services/register", {"name": name, "delivery": {"mode": "pull"}})
+    measure("no work", lambda: time.sleep(20))
+
+    fill("bulk", count)
+    expires_at = time.monotonic() + RETENTION_SECONDS
+    run_job("messages/jobs", "cancel", service="bulk")
+    time.sleep(max(0, expires_at - time.monotonic()))
+    measure("retention", await_deletion)
+
+    call("PUT", "topics/events")
+    for name in ("first", "second"):
+        call("PUT", f"topics/events/subscriptions/{name}")
+    call("PUT", "services/events/pause")
+    fill("events", count)
+    measure("fan-out", fan_out)
+
+    with ThreadPoolExecutor(32) as threads:
+        list(threads.map(start_saga, range(count)))
+    measure("sagas", complete_sagas)
+
+
 # --- An old snapshot ---------------------------------------------------------------------------------------
 
 
@@ -193,5 +246,7 @@ with ExitStack() as stack:
     http = httpx.Client(base_url=hub.env["MESSAGE_HUB_URL"], timeout=60)
     if subject == "jobs":
         bench_jobs()
+    elif subject == "workers":
+        bench_workers()
     else:
         bench_snapshot(stack)

@@ -53,12 +53,12 @@ impl Markers {
         }
     }
 
-    /// Whether a failover may have lost writes since `time` that no marker covered yet.
-    pub(super) async fn may_lack_writes_since(&self, time: Timestamp) -> Result<bool, StoreError> {
-        let Some(shared) = &self.0 else { return Ok(false) };
+    /// Up to which time a failover may have lost writes that no marker covered yet.
+    pub(super) async fn may_lack_writes_until(&self) -> Result<Option<Timestamp>, StoreError> {
+        let Some(shared) = &self.0 else { return Ok(None) };
 
         let primary_since = shared.store.primary_since(shared.ports.deadline()).await?;
-        Ok(primary_since.is_none_or(|since| time <= since))
+        Ok(Some(primary_since.unwrap_or(Timestamp::MAX)))
     }
 
     /// Reports the messages of transactions that the store does not have, each with the time of its decision.

@@ -4,6 +4,7 @@
 mod ends;
 mod metrics;
 mod moves;
+mod observer;
 #[cfg(test)]
 mod tests;
 mod waits;
@@ -85,6 +86,7 @@ impl SagaDriver {
             biased;
             () = self.ports.for_each_change(|before, after| self.record_changes(before, after)) => {}
             () = self.ports.for_each_entry(|state| state.sagas.by_message(), |saga| Arc::clone(&self.moves).run(saga)) => {}
+            () = self.moves.observer.run() => {}
             () = waits::time_out(&self.ports) => {}
             () = ends.run() => {}
             () = archiving => {}

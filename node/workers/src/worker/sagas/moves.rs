@@ -4,28 +4,31 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::control::{Command, SagaCommand};
-use hub_core::id::MessageId;
-use hub_core::message::Status;
-use hub_core::port::{AcceptMode, CancelOutcome, Consistency, StoreError};
+use hub_core::port::{AcceptMode, CancelOutcome, StoreError};
 use hub_core::reloadable::Reloadable;
-use hub_core::saga::{Instruction, Observation, Outcome, Report, Saga};
+use hub_core::saga::{Instruction, Outcome, Report, Saga};
 use tokio::sync::Semaphore;
 
+use super::observer::Observer;
 use crate::worker::driver::{Ports, RETRY_BACKOFF, StepError};
 use crate::worker::failure_log::log_failure;
 use crate::worker::markers::Markers;
 use crate::worker::watcher::{Until, Watcher};
 
-/// Most calls to the store at a time. A new leader has work for every open saga, and must not crowd out the
-/// senders.
-const MAX_CONCURRENT_CALLS: usize = 256;
+/// Most messages that are being stored at a time. A new leader has work for every open saga, and must not
+/// crowd out the senders.
+const MAX_CONCURRENT_SENDS: usize = 256;
+/// The same for cancellations and discards. With PostgreSQL, each of them takes a connection.
+const MAX_CONCURRENT_COMMANDS: usize = 4;
 
 pub(super) struct MoveRunner {
     ports: Ports,
     watcher: Arc<Watcher>,
     retention: Reloadable<Duration>,
     markers: Markers,
-    calls: Semaphore,
+    pub(super) observer: Observer,
+    sends: Semaphore,
+    commands: Semaphore,
 }
 
 impl MoveRunner {
@@ -35,7 +38,15 @@ impl MoveRunner {
         retention: Reloadable<Duration>,
         markers: Markers,
     ) -> Self {
-        Self { ports, watcher, retention, markers, calls: Semaphore::new(MAX_CONCURRENT_CALLS) }
+        Self {
+            observer: Observer::new(ports.clone(), markers.clone()),
+            sends: Semaphore::new(MAX_CONCURRENT_SENDS),
+            commands: Semaphore::new(MAX_CONCURRENT_COMMANDS),
+            ports,
+            watcher,
+            retention,
+            markers,
+        }
     }
 
     pub(super) async fn run(self: Arc<Self>, saga: Arc<Saga>) {
@@ -67,10 +78,12 @@ impl MoveRunner {
                 Instruction::AwaitRelease => tokio::time::sleep(release_poll.next_delay()).await,
                 // If a claim or a replay came first, the next read shows it.
                 Instruction::Cancel => {
-                    self.limited(|deadline| store.cancel(message, deadline)).await?;
+                    self.limited(&self.commands, |deadline| store.cancel(message, deadline)).await?;
                 }
                 Instruction::Withdraw => {
-                    let outcome = self.limited(|deadline| store.cancel_untried(message, deadline)).await?;
+                    let outcome = self
+                        .limited(&self.commands, |deadline| store.cancel_untried(message, deadline))
+                        .await?;
                     hub_failpoint::hit("saga_withdrawn");
                     // A claim that was released leaves no attempt for the next read to find.
                     let is_tried = matches!(outcome, CancelOutcome::Conflict(status) if status.is_open());
@@ -83,7 +96,7 @@ impl MoveRunner {
                         .await;
                 }
                 Instruction::Discard => {
-                    self.limited(|deadline| store.discard(message, deadline)).await?;
+                    self.limited(&self.commands, |deadline| store.discard(message, deadline)).await?;
                     hub_failpoint::hit("saga_discarded");
                 }
                 Instruction::Report(report) => {
@@ -108,7 +121,8 @@ impl MoveRunner {
         let message = message
             .ok_or_else(|| StoreError::Corrupt(format!("saga {} has a move without a step", saga.id)))?;
         hub_failpoint::hit("saga_moved");
-        let result = self.limited(|deadline| ports.send(message, AcceptMode::Always, deadline)).await?;
+        let result =
+            self.limited(&self.sends, |deadline| ports.send(message, AcceptMode::Always, deadline)).await?;
         hub_failpoint::hit("saga_sent");
         Ok(match result {
             Ok(_) => (!saga.is_aborting() && !saga.is_abort_pending).then_some(Instruction::AwaitEnd),
@@ -143,36 +157,19 @@ impl MoveRunner {
     }
 
     async fn instruction_from_store(&self, saga: &Saga) -> Result<Instruction, StoreError> {
-        let message = self.limited(|deadline| self.observe(saga.current.message, deadline)).await?;
+        let message = self.observer.observe(saga.current.message).await?;
         Ok(saga.instruction(message, self.ports.clock.now(), *self.retention.get()))
-    }
-
-    async fn observe(&self, id: MessageId, deadline: Instant) -> Result<Option<Observation>, StoreError> {
-        let Ports { store, queue, .. } = &self.ports;
-        // The usual end is final, so it needs no read barrier.
-        let local = store.get(id, Consistency::Stale, deadline).await?;
-        if let Some(record) = local.filter(|record| record.status == Status::Delivered) {
-            return Ok(Some(Observation::new(&record, false)));
-        }
-        let Some(record) = store.get(id, Consistency::Linearizable, deadline).await? else { return Ok(None) };
-        let summary = queue.statuses(&[id], Consistency::Stale, deadline).await?.pop().flatten();
-
-        let observation =
-            Observation::new(&record, summary.is_none_or(|summary| summary.has_unanswered_attempt));
-        if !record.status.is_open() && self.markers.may_lack_writes_since(id.time()).await? {
-            return Ok(Some(observation.after_database_restart()));
-        }
-        Ok(Some(observation))
     }
 
     /// Calls the store when it is this task's turn. The wait counts towards the deadline, so no call acts on
     /// an old decision.
     async fn limited<T, F: Future<Output = Result<T, StoreError>>>(
         &self,
+        permits: &Semaphore,
         call: impl FnOnce(Instant) -> F,
     ) -> Result<T, StoreError> {
         let deadline = self.ports.deadline();
-        let Ok(Ok(_permit)) = tokio::time::timeout_at(deadline.into(), self.calls.acquire()).await else {
+        let Ok(Ok(_permit)) = tokio::time::timeout_at(deadline.into(), permits.acquire()).await else {
             return Err(StoreError::Overloaded);
         };
         call(deadline).await
