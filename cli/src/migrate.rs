@@ -7,7 +7,7 @@ use hub_core::error::code;
 use hub_node::config::{ServeFlags, file_name};
 use hub_node::database::{coded_error, url_of};
 use hub_node::error::CodedError;
-use hub_storage::postgres::prepare;
+use hub_storage::postgres::{build_flow_index, prepare};
 use message_hub_client::source;
 use serde_json::json;
 
@@ -35,7 +35,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         let detail = "there is no database to migrate: set DATABASE_URL";
         return Err(CodedError::new(code::CONFIG, detail).into());
     };
-    let prepared = prepare(url_of(url), source::instant() + args.timeout).await.map_err(coded_error)?;
+    let deadline = source::instant() + args.timeout;
+    let prepared = prepare(url_of(url), deadline).await.map_err(coded_error)?;
+    build_flow_index(url_of(url), deadline).await.map_err(coded_error)?;
+
     let rows = vec![vec![prepared.server.clone(), prepared.applied_migrations.to_string()]];
     let document = json!({"server": prepared.server, "applied": prepared.applied_migrations});
     Output::new(args.output.output).rows(&["POSTGRESQL", "MIGRATIONS APPLIED"], &rows, &document)

@@ -243,7 +243,8 @@ def bench_snapshot(stack):
 with ExitStack() as stack:
     folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
     hub = stack.enter_context(node(folder, "targets.allowed=127.0.0.0/8", *settings))
-    http = httpx.Client(base_url=hub.env["MESSAGE_HUB_URL"], timeout=60)
+    limits = httpx.Limits(max_keepalive_connections=None)
+    http = httpx.Client(base_url=hub.env["MESSAGE_HUB_URL"], timeout=60, limits=limits)
     if subject == "jobs":
         bench_jobs()
     elif subject == "workers":

@@ -120,6 +120,14 @@ groups:
         annotations:
           summary: "{{ $value }} ordering keys of `{{ $labels.service }}` are blocked"
 
+      - alert: MessageHubTenantPaused
+        expr: max by (namespace, service) (hub_service_paused_tenants) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "`{{ $labels.service }}` keeps failing the messages of {{ $value }} tenants, which are paused"
+
       - alert: MessageHubOutboxUnhealthy
         expr: max by (namespace, service) (hub_service_outbox_unhealthy) > 0
         for: 2m

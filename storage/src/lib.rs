@@ -1,8 +1,8 @@
 //! The message stores, the queues and the shared cache. All SQL, AMQP and Redis code of the hub is in this
 //! crate.
 
+mod backlog_rooms;
 pub mod copy;
-mod fair_queues;
 mod freeze;
 mod listing;
 pub mod memory;
@@ -13,12 +13,13 @@ mod projection_json;
 mod queue_reader;
 pub mod rabbitmq;
 pub mod redis;
+mod schedulers;
 mod server_url;
 pub mod sqlite;
 #[cfg(feature = "suite")]
 pub mod suite;
 mod throttle;
 
-pub use fair_queues::ScheduledLimit;
+pub use backlog_rooms::ScheduledLimit;
 pub use migration::IncompatibleMigration;
 pub use server_url::ServerUrl;

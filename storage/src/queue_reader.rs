@@ -1,12 +1,9 @@
 //! The reads of a target's queue that each store implements, and the counts that are built from them.
 
-use std::collections::BTreeMap;
-
-use hub_core::fairness::{DueProfile, FlowSample, SampledMessage};
+use hub_core::fairness::{FlowCounts, FlowKey, FlowSample, Head, SampledMessage};
 use hub_core::id::ServiceName;
 use hub_core::message::Priority;
 use hub_core::port::{BacklogSize, StoreError};
-use hub_core::time::Timestamp;
 
 /// How many rows the first attempt to count scheduled messages reads.
 const FIRST_ROW_LIMIT: u32 = 256;
@@ -27,8 +24,12 @@ pub(crate) trait QueueReader: Sync {
         max_rows: u32,
     ) -> Result<Option<BacklogSize>, StoreError>;
 
-    /// The times of the due messages at [`DueProfile::RANKS`] of each priority, earliest first.
-    async fn due_times(&self, target: &ServiceName) -> Result<Vec<(Priority, Timestamp)>, StoreError>;
+    /// The first due message of each priority and flow.
+    async fn list_heads(&self, target: &ServiceName) -> Result<Vec<(Priority, FlowKey, Head)>, StoreError>;
+
+    /// Counts the `waiting` messages: those that are neither claimed nor scheduled for later.
+    async fn count_flows(&self, target: &ServiceName, waiting: BacklogSize)
+    -> Result<FlowCounts, StoreError>;
 
     /// Picks each of the `waiting` messages with the probability of [`FlowSample::stride`].
     async fn pick(
@@ -50,14 +51,6 @@ pub(crate) trait QueueReader: Sync {
             }
             max_rows = max_rows.saturating_mul(8);
         }
-    }
-
-    async fn profiles(&self, target: &ServiceName) -> Result<BTreeMap<Priority, DueProfile>, StoreError> {
-        let mut profiles = BTreeMap::<_, DueProfile>::new();
-        for (priority, due) in self.due_times(target).await? {
-            profiles.entry(priority).or_default().0.push(due);
-        }
-        Ok(profiles)
     }
 
     async fn sample(&self, target: &ServiceName, waiting: BacklogSize) -> Result<FlowSample, StoreError> {

@@ -1,4 +1,4 @@
-//! What the nodes know about the present: bottlenecks, polls, attempts, outboxes and refusals.
+//! What the nodes know about the present: bottlenecks, paused tenants, polls, attempts, outboxes and refusals.
 
 mod polls;
 
@@ -6,9 +6,10 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use hub_core::fairness::PausedTenant;
 use hub_core::id::ServiceName;
 use hub_core::port::{NodeStats, NodeStatus, PeerQueryError};
-use hub_core::stats::{Bottlenecks, NodeReport, Outboxes, Query, RefusalCount, Report};
+use hub_core::stats::{Bottlenecks, NodeReport, Outboxes, PausedTenants, Query, RefusalCount, Report};
 use hub_core::time::Timestamp;
 
 pub(crate) use self::polls::Polls;
@@ -19,6 +20,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct CurrentStats {
     pub(crate) bottlenecks: Bottlenecks,
+    paused_tenants: PausedTenants,
     pub(crate) polls: Polls,
     pub(crate) last_deliveries: HashMap<ServiceName, Timestamp>,
     pub(crate) last_failures: HashMap<ServiceName, Timestamp>,
@@ -43,12 +45,18 @@ impl CurrentStats {
         let to_time = |(service, age)| (service, now.minus(age));
         Self {
             bottlenecks: merged.bottlenecks,
+            paused_tenants: merged.paused_tenants,
             polls,
             last_deliveries: merged.delivery_ages.into_iter().map(to_time).collect(),
             last_failures: merged.failure_ages.into_iter().map(to_time).collect(),
             outboxes,
             refusals,
         }
+    }
+
+    /// The tenants of a service that any node has paused, the oldest pause first.
+    pub(crate) fn paused_tenants(&self, service: &ServiceName) -> &[PausedTenant] {
+        self.paused_tenants.get(service).map_or(&[], Vec::as_slice)
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod consumer;
 pub(crate) mod control;
 pub mod dead_letter;
 mod erasure;
+mod held_back_tenants;
 pub mod job;
 mod label;
 mod limited_by;

@@ -61,7 +61,7 @@ impl ConsumerQueue for FakeConsumers {
                 attempt: attempt(record),
                 lease_end: until,
             };
-            Claimed { claim, message: record.message.clone(), retry_count: 0, last_error: None }
+            Claimed::new(claim, record.message.clone())
         };
         Ok(due.take(take.count as usize).map(lease).collect())
     }

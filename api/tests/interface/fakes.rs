@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use hub_core::audit;
 use hub_core::codec::{Command as _, Decoded};
 use hub_core::control::{ArchiveRow, Command, Formats, Machine, Reply, State};
-use hub_core::fairness::{FlowSample, SampledMessage};
+use hub_core::fairness::{FlowCounts, FlowKey, FlowSample, SampledMessage};
 use hub_core::id::{InstanceId, MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{
     Cursor, DeadGroup, DeadGroups, Filter, Fingerprint, IdempotencyKey, ListOrder, NewMessage, Page, Record,
@@ -378,6 +378,13 @@ impl MessageStore for FakeStore {
         None
     }
 
+    async fn count_leases(&self, target: &ServiceName) -> Result<FlowCounts, StoreError> {
+        let filter =
+            Filter { target: Some(target.clone()), status: Some(Status::Delivering), ..Filter::default() };
+        let claimed = self.list(&filter, None, u32::MAX).await?.items;
+        Ok(claimed.iter().map(|record| (FlowKey::from(&record.message), 1)).collect())
+    }
+
     async fn count_due(&self, target: &ServiceName) -> Result<u64, StoreError> {
         Ok(self.backlog(target).await?.depth)
     }
@@ -389,12 +396,7 @@ impl MessageStore for FakeStore {
             records.values().filter(|record| record.message.target == *target && record.status.is_open());
         let messages: Vec<_> = open
             .map(|Record { message, .. }| {
-                SampledMessage::new(
-                    message.sender.clone(),
-                    message.extras.as_deref(),
-                    message.priority,
-                    false,
-                )
+                SampledMessage::new(message.sender.clone(), message.extras.as_deref(), false)
             })
             .collect();
         Ok(FlowSample { population: messages.len() as u64, messages, is_complete: true })

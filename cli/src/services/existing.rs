@@ -78,6 +78,7 @@ impl ExistingService {
         // Without a kind, the hub would take the others as settings of an `http` check.
         settings.health_check.kind.get_or_insert(HealthCheckKind::None);
         settings.delivery.rate_per_second.take_if(|rate| *rate == 0);
+        settings.delivery.tenant_concurrency.take_if(|limit| *limit == 0);
         Ok(settings)
     }
 }

@@ -27,6 +27,12 @@ pub(super) struct Limit {
     /// Remove the limit on deliveries a second.
     #[arg(long, group = "limits", conflicts_with = "rate")]
     no_rate: bool,
+    /// Most messages of one tenant in progress at a time, in the whole cluster, 1 to 10,000.
+    #[arg(long, group = "limits", value_parser = clap::value_parser!(u16).range(1..=10_000), value_name = "N")]
+    tenant_concurrency: Option<u16>,
+    /// Remove the limit on the messages of one tenant.
+    #[arg(long, group = "limits", conflicts_with = "tenant_concurrency")]
+    no_tenant_concurrency: bool,
 }
 
 impl Limit {
@@ -58,11 +64,14 @@ impl Limit {
         }
 
         let delivery = &registered["service"]["delivery"];
-        let rate =
-            delivery["rate_per_second"].as_u64().map_or_else(|| "none".to_owned(), |rate| rate.to_string());
+        let limit =
+            |name: &str| delivery[name].as_u64().map_or_else(|| "none".to_owned(), |most| most.to_string());
         output::note(&format!(
-            "the limits of {}: max_concurrency {}, rate_per_second {rate}",
-            self.name, delivery["max_concurrency"]
+            "the limits of {}: max_concurrency {}, rate_per_second {}, tenant_concurrency {}",
+            self.name,
+            limit("max_concurrency"),
+            limit("rate_per_second"),
+            limit("tenant_concurrency")
         ));
         Ok(())
     }
@@ -72,6 +81,8 @@ impl Limit {
         patch.set.delivery.max_concurrency = self.max_concurrency;
         // Unlike `null`, 0 also lifts the rate of a manifest or a registration.
         patch.set.delivery.rate_per_second = if self.no_rate { Some(0) } else { self.rate };
+        patch.set.delivery.tenant_concurrency =
+            if self.no_tenant_concurrency { Some(0) } else { self.tenant_concurrency };
         if before.takes_patches() {
             return Ok(Call::patch(service_path(&self.name, "")).json(patch.to_json().to_string()));
         }

@@ -87,7 +87,8 @@ enum Command {
     Backlog(Name),
     /// List the ordering keys of a service that make no progress, each with a command that helps.
     BlockedKeys(Name),
-    /// List the senders and tenants with the most waiting messages. Long queues are sampled.
+    /// List the senders and tenants with the most waiting messages, and what holds them back. Long queues are
+    /// sampled.
     Flows(Name),
     /// Change the secret that signs deliveries to a service.
     Secret(secret::Secret),
@@ -212,7 +213,12 @@ const BACKLOG: &[Column] = &[
     ("schedules", "/schedules"),
 ];
 
-const FLOWS: &[Column] = &[("SENDER", "/sender_service"), ("TENANT", "/tenant"), ("WAITING", "/waiting")];
+const FLOWS: &[Column] = &[
+    ("SENDER", "/sender_service"),
+    ("TENANT", "/tenant"),
+    ("WAITING", "/waiting"),
+    ("HELD BACK BY", "/waiting_for/reason"),
+];
 
 const BLOCKED_KEYS: &[Column] = &[
     ("KEY", "/ordering_key"),

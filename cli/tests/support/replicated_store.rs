@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::audit;
 use hub_core::control::{ArchiveRow, Command, Machine};
-use hub_core::fairness::FlowSample;
+use hub_core::fairness::{FlowCounts, FlowSample};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
@@ -291,6 +291,10 @@ impl MessageStore for ViaFollower {
 
     async fn count_due(&self, target: &ServiceName) -> Result<u64, StoreError> {
         self.leader.count_due(target).await
+    }
+
+    async fn count_leases(&self, target: &ServiceName) -> Result<FlowCounts, StoreError> {
+        self.leader.count_leases(target).await
     }
 
     async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError> {

@@ -1,22 +1,27 @@
-//! Shares the queue and the backlog limits of a target between flows. A flow is a sender and a tenant.
+//! Shares the deliveries and the backlog limits of a target between flows. A flow is a sender and a tenant.
 //!
-//! Stores hand out the messages of one priority in the order of their due times, and know nothing of flows.
-//! So a new message of a small flow gets an earlier, virtual due time, in two steps:
+//! - `key` turns a flow into the number that the stores keep with each message.
+//! - `scheduler` knows which flows have due messages, and `plan` divides the places of a claim among them.
+//! - `pauses` stops a tenant whose messages all fail, and keeps its failures from the circuit breaker.
+//! - `room` lets small flows send although a flood has filled the backlog.
+//! - `sample` names the largest flows.
 //!
-//! 1. `shares` models a queue that serves all senders in turn, and each sender's tenants in turn. That gives
-//!    the message its rank.
-//! 2. `profile` knows the due times at some ranks of the real queue. That gives the rank its time.
-//!
-//! The model counts what this node accepts. If that explains too little of the stored queue, a `sample`
-//! replaces it. All of this is an estimate in bounded memory, and may be lost.
+//! All of this is pure, and lives in one node's memory. The stores have what is needed to build it again.
 
-mod profile;
-mod queue;
+mod key;
+mod line;
+mod pauses;
+mod plan;
+mod room;
+mod rules;
 mod sample;
-mod shares;
-#[cfg(test)]
-mod tests;
+mod scheduler;
 
-pub use profile::DueProfile;
-pub use queue::{FRONT_OF_QUEUE, FairQueue, Measurement, Placement};
+pub use key::{FlowCounts, FlowKey, TenantKey};
+pub use line::Head;
+pub use pauses::{Attribution, PausedTenant, TenantCall, TenantOutcome, TenantPauses};
+pub use plan::{Plan, Share, ShareResult};
+pub use room::{BacklogRoom, Measurement};
+pub use rules::{FlowRules, HeldBack};
 pub use sample::{FlowId, FlowSample, SampledMessage};
+pub use scheduler::{Scheduler, Version};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::id::ServiceName;
-use crate::message::{Extras, NewMessage, Priority};
+use crate::message::Extras;
 use crate::port::BacklogSize;
 
 const MAX_SAMPLED: u64 = 500;
@@ -22,31 +22,21 @@ pub struct FlowId {
     pub tenant: Option<Arc<str>>,
 }
 
-impl FlowId {
-    fn new(sender: ServiceName, extras: Option<&Extras>) -> Self {
-        Self { sender, tenant: extras.and_then(|extras| extras.tenant.clone()) }
-    }
-
-    pub(super) fn of(message: &NewMessage) -> Self {
-        Self::new(message.sender.clone(), message.extras.as_deref())
-    }
-}
-
 /// One message of a sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SampledMessage {
     flow: FlowId,
-    priority: Priority,
     was_scheduled: bool,
 }
 
 impl SampledMessage {
     /// `is_delayed`: whether its `deliver_at` is later than its creation.
-    pub fn new(sender: ServiceName, extras: Option<&Extras>, priority: Priority, is_delayed: bool) -> Self {
+    pub fn new(sender: ServiceName, extras: Option<&Extras>, is_delayed: bool) -> Self {
         // A message that the hub makes has such a `deliver_at` if it is stored late.
         let is_derived =
             extras.is_some_and(|extras| extras.publication_id.is_some() || extras.is_from_saga_or_schedule());
-        Self { flow: FlowId::new(sender, extras), priority, was_scheduled: is_delayed && !is_derived }
+        let tenant = extras.and_then(|extras| extras.tenant.clone());
+        Self { flow: FlowId { sender, tenant }, was_scheduled: is_delayed && !is_derived }
     }
 }
 
@@ -78,21 +68,8 @@ impl FlowSample {
         known.map(|(flow, hits)| (flow.clone(), (f64::from(hits) * self.weight()).round() as u64)).collect()
     }
 
-    /// A sample for each priority that occurs.
-    pub(super) fn by_priority(&self) -> impl Iterator<Item = (Priority, Self)> {
-        let mut parts = BTreeMap::<_, Vec<_>>::new();
-        for message in &self.messages {
-            parts.entry(message.priority).or_default().push(message.clone());
-        }
-
-        parts.into_iter().map(|(priority, messages)| {
-            let population = (messages.len() as f64 * self.weight()).round() as u64;
-            (priority, Self { messages, population, is_complete: self.is_complete })
-        })
-    }
-
     /// How often each flow occurs, most often first.
-    pub(super) fn hits(&self) -> Vec<(&FlowId, u32)> {
+    fn hits(&self) -> Vec<(&FlowId, u32)> {
         let mut hits = BTreeMap::new();
         for message in &self.messages {
             *hits.entry(&message.flow).or_default() += 1;
@@ -104,12 +81,12 @@ impl FlowSample {
     }
 
     /// A flow that occurs once may have no other message.
-    pub(super) fn is_significant(&self, hits: u32) -> bool {
+    fn is_significant(&self, hits: u32) -> bool {
         hits > 1 || self.is_complete
     }
 
     /// How many messages each sampled one stands for.
-    pub(super) fn weight(&self) -> f64 {
+    fn weight(&self) -> f64 {
         if self.is_complete { 1.0 } else { self.population as f64 / self.messages.len().max(1) as f64 }
     }
 

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 
 use super::StoreError;
 use crate::delivery::{Claim, Settlement};
+use crate::fairness::{FlowCounts, FlowKey, FlowRules, TenantKey};
 use crate::id::ServiceName;
 use crate::message::{Attempt, Message};
 use crate::registry::Service;
@@ -24,6 +25,16 @@ pub struct Claimed {
     pub retry_count: u32,
     /// Why its previous attempt failed; `None` if none has. A consumer's lease need not have it.
     pub last_error: Option<Arc<str>>,
+    /// The flow under which the store schedules it. A consumer's lease need not have it.
+    pub flow: FlowKey,
+}
+
+impl Claimed {
+    /// A message that has not failed before, under the flow of its sender and tenant.
+    #[must_use]
+    pub fn new(claim: Claim, message: Message) -> Self {
+        Self { claim, flow: FlowKey::from(&message), message, retry_count: 0, last_error: None }
+    }
 }
 
 /// Free slots for one target.
@@ -124,15 +135,20 @@ pub trait DeliveryQueue: Send + Sync + 'static {
     /// The next signal. Signals are kept until they are taken; one consumer.
     async fn next(&self) -> QueueSignal;
 
-    /// Claims due messages in one durable step, within a target by priority and waiting time. Serves the
-    /// targets in their order, until it has reached [`FreeSlots::total_bytes`].
+    /// Claims due messages in one durable step, within a target by priority and [flow](crate::fairness).
+    /// Serves the targets in their order, until it has reached [`FreeSlots::total_bytes`]. If it grants fewer
+    /// than it could, it signals the target as due.
     async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
 
-    /// Claims the newest due message of `target` that has not failed yet, whatever its priority: of all
-    /// messages, it is the least likely to be the cause of the target's failures. `None` if there is none.
+    /// Claims the newest due message of a flow that has not failed yet, whatever its priority: of all messages,
+    /// it is the least likely to be the cause of failures. `None` if there is none.
+    ///
+    /// The flows that are not held back take turns. With `paused_tenant`, only that tenant's flows count, and
+    /// its first due message is claimed if all have failed.
     async fn claim_untried(
         &self,
         target: &ServiceName,
+        paused_tenant: Option<TenantKey>,
         lease: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError>;
@@ -154,11 +170,27 @@ pub trait DeliveryQueue: Send + Sync + 'static {
     }
 }
 
-/// Free delivery slots, which the store asks for when a message is accepted.
+/// What the store asks the dispatcher when it accepts or claims a message.
 pub trait DeliverySlots: Send + Sync + 'static {
     /// Takes a slot for one message of this size if the target may be called now. Returns the lease that the
     /// claim needs.
     fn try_reserve(&self, target: &ServiceName, bytes: u64) -> Option<Duration>;
     /// Gives a reserved slot back: the message was not written, or will not be handed over.
     fn release(&self, target: &ServiceName);
+
+    /// What restricts the tenants of the target.
+    fn flow_rules(&self, _target: &ServiceName) -> FlowRules {
+        FlowRules::default()
+    }
+
+    /// The messages that this node is pushing to the target. Their leases last longer, until their results are
+    /// written.
+    fn in_progress(&self, _target: &ServiceName) -> FlowCounts {
+        FlowCounts::default()
+    }
+
+    /// Whether all nodes can read flows in the log of the built-in store.
+    fn may_log_flows(&self) -> bool {
+        true
+    }
 }

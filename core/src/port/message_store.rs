@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::{Backlog, BacklogBound, BacklogLimits, BacklogSize};
 use crate::control::ArchiveRow;
 use crate::delivery::DeadReason;
-use crate::fairness::FlowSample;
+use crate::fairness::{FlowCounts, FlowSample};
 use crate::id::{MessageId, ServiceName};
 use crate::message::{
     Attempt, Cursor, DeadGroups, Filter, Fingerprint, IdempotencyKey, NewMessage, Page, Record, Status,
@@ -435,6 +435,9 @@ pub trait MessageStore: Send + Sync + 'static {
 
     /// Counts a target's messages that are claimed, or could be claimed now; may lag.
     async fn count_due(&self, target: &ServiceName) -> Result<u64, StoreError>;
+
+    /// The claimed messages of each flow of a target; may lag behind writes.
+    async fn count_leases(&self, target: &ServiceName) -> Result<FlowCounts, StoreError>;
 
     /// Samples the messages that wait for a target; may lag.
     async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError>;

@@ -176,6 +176,10 @@ fn check_push_only(errors: &mut Vec<FieldError>, registration: &Registration) {
     if mode == DeliveryMode::Push {
         return;
     }
+    if mode == DeliveryMode::Topic && registration.delivery.tenant_concurrency.is_some() {
+        let detail = "is not for a topic: set it for the subscribers";
+        errors.push(FieldError::invalid("/delivery/tenant_concurrency", detail));
+    }
     for (pointer, is_set) in [
         ("/instances", !registration.instances.is_empty()),
         ("/health_check", registration.health_check.kind != CheckKind::None),
@@ -241,6 +245,9 @@ fn check_delivery(errors: &mut Vec<FieldError>, delivery: &DeliverySettings) {
     );
     if let Some(rate) = delivery.rate_per_second {
         check_range(errors, "/delivery/rate_per_second", rate, 1, DeliverySettings::MAX_PER_SECOND);
+    }
+    if let Some(limit) = delivery.tenant_concurrency {
+        check_range(errors, "/delivery/tenant_concurrency", limit, 1, DeliverySettings::MAX_CONCURRENCY);
     }
     if let Some(seconds) = delivery.max_age_s {
         check_range(errors, "/delivery/max_age_s", seconds, 1, 31_536_000);

@@ -13,4 +13,6 @@ pub use counts::{Counts, Flow};
 pub use outboxes::{AgedRelayReport, Outbox, Outboxes, STUCK_AFTER};
 pub use recorder::Recorder;
 pub use refusals::{REFUSAL_WINDOW, RefusalCount, RefusedSender};
-pub use report::{Bottlenecks, Concurrency, FlowCounts, NodeReport, Query, Range, Report, Step};
+pub use report::{
+    Bottlenecks, Concurrency, FlowCounts, NodeReport, PausedTenants, Query, Range, Report, Step,
+};

@@ -10,7 +10,9 @@ use super::history::History;
 use super::last_seen::LastSeen;
 use super::outboxes::RelayReports;
 use super::refusals::RefusalTable;
-use super::{Bottlenecks, Concurrency, Counts, Flow, Query, RefusalCount, RefusedSender, Report};
+use super::{
+    Bottlenecks, Concurrency, Counts, Flow, PausedTenants, Query, RefusalCount, RefusedSender, Report,
+};
 use crate::access::Denial;
 use crate::concurrency::Bottleneck;
 use crate::delivery::AttemptOutcome;
@@ -31,6 +33,7 @@ pub struct Recorder {
     last_deliveries: Arc<LastSeen>,
     last_failures: Arc<LastSeen>,
     bottlenecks: Arc<Mutex<Bottlenecks>>,
+    paused_tenants: Arc<Mutex<PausedTenants>>,
     relays: Arc<Mutex<RelayReports>>,
     refusals: Arc<Mutex<RefusalTable>>,
     denial_listener: Arc<OnceLock<DenialListener>>,
@@ -48,6 +51,7 @@ impl Recorder {
             last_deliveries: Arc::default(),
             last_failures: Arc::default(),
             bottlenecks: Arc::default(),
+            paused_tenants: Arc::default(),
             relays: Arc::default(),
             refusals: Arc::default(),
             denial_listener: Arc::default(),
@@ -141,6 +145,11 @@ impl Recorder {
         *self.bottlenecks.lock() = bottlenecks;
     }
 
+    /// Replaces the tenants that this node has paused.
+    pub fn set_paused_tenants(&self, paused: PausedTenants) {
+        *self.paused_tenants.lock() = paused;
+    }
+
     /// What limits the deliveries from this node to a service.
     #[must_use]
     pub fn bottleneck(&self, service: &ServiceName) -> Option<Bottleneck> {
@@ -165,6 +174,7 @@ impl Recorder {
             delivery_ages: self.last_deliveries.ages(now),
             failure_ages: self.last_failures.ages(now),
             bottlenecks,
+            paused_tenants: self.paused_tenants.lock().clone(),
             relays,
             refusals: self.refusals(),
             ..history.report(query, self.clock.now())

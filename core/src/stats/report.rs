@@ -1,6 +1,7 @@
 //! What a node reports about a period, and how reports are added up.
 
 use std::collections::HashMap;
+use std::collections::HashSet;
 use std::hash::Hash;
 use std::ops::AddAssign;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::{AgedRelayReport, Counts, Flow, RefusalCount};
 use crate::access::Denial;
 use crate::concurrency::Bottleneck;
+use crate::fairness::PausedTenant;
 use crate::id::ServiceName;
 use crate::time::Timestamp;
 
@@ -195,7 +197,13 @@ pub struct Report {
     /// What this node has refused lately. Nodes of version 0.5 leave it out, and [`Self::merge`] ignores it.
     #[serde(default)]
     pub refusals: Vec<RefusalCount>,
+    /// The tenants that this node has paused, whatever the period. Nodes of version 0.5 leave it out.
+    #[serde(default)]
+    pub paused_tenants: PausedTenants,
 }
+
+/// The paused tenants of each service that has any, the oldest pause first.
+pub type PausedTenants = HashMap<ServiceName, Vec<PausedTenant>>;
 
 /// What limits each service with waiting messages.
 pub type Bottlenecks = HashMap<ServiceName, Bottleneck>;
@@ -237,6 +245,14 @@ impl Report {
         for (service, bottleneck) in other.bottlenecks {
             let own = self.bottlenecks.entry(service).or_insert(bottleneck);
             *own = bottleneck.max(*own);
+        }
+        for (service, paused) in other.paused_tenants {
+            let own = self.paused_tenants.entry(service).or_default();
+            own.extend(paused);
+            own.sort_by_key(|pause| pause.since);
+
+            let mut seen = HashSet::new();
+            own.retain(|pause| seen.insert(pause.tenant.clone()));
         }
         for (flow, counts) in other.flows {
             *self.flows.entry(flow).or_default() += &counts;

@@ -32,6 +32,7 @@ commands! {
     #[expect(clippy::too_many_arguments, reason = "one for each option")]
     messages_list(status, target, sender, tenant, message_type, correlation_id, ordering_key, since) =
         "messages list --status={} --target={} --sender={} --tenant={} --type={} --correlation-id={} --ordering-key={} --since={}";
+    messages_retrying_of_tenant(target, tenant) = "messages list --target={} --tenant={} --status=retrying";
     messages_of_key(target, key) = "messages list --target={} --ordering-key={}";
     messages_confirm(id) = "messages confirm {}";
     messages_discard(id) = "messages discard {}";
@@ -58,6 +59,8 @@ commands! {
     services_test(name) = "services test {}";
     services_register(name, address) = "services register {} {}";
     services_limit_concurrency(name, count) = "services limit {} --max-concurrency {}";
+    services_flows(name) = "services flows {}";
+    services_limit_tenants(name, count) = "services limit {} --tenant-concurrency {}";
     services_limit_rate(name, rate) = "services limit {} --rate {}";
     services_unset(name, setting) = "services unset {} {}";
     services_pause(name) = "services pause {}";

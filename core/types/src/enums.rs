@@ -98,6 +98,7 @@ enums! {
         RetryAfter = "retry_after", HubFault = "hub_fault", Schedule = "schedule", Retry = "retry",
         Turn = "turn", Replay = "replay", Ack = "ack", Consumer = "consumer", OrderingKey = "ordering_key",
         FanOut = "fan_out", Backfill = "backfill", Operator = "operator", Signal = "signal",
+        TenantPaused = "tenant_paused", TenantLimit = "tenant_limit",
     }
 
     /// The limit that keeps due messages of a service waiting.

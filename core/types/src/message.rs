@@ -300,8 +300,8 @@ pub struct WaitingFor {
     /// `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet),
     /// `ordering_key`, `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`,
     /// `service_resume`, `instance`, `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`,
-    /// `turn` or `replay` (it is a dead letter). For a participant also `transactions_resume`, and for a
-    /// saga `operator` and `signal`.
+    /// `tenant_paused`, `tenant_limit`, `turn` or `replay` (it is a dead letter). For a participant also
+    /// `transactions_resume`, and for a saga `operator` and `signal`.
     #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::WaitReason))]
     pub reason: Cow<'static, str>,
     /// When the wait ends by itself; absent if something has to happen first.

@@ -97,6 +97,11 @@ pub struct DeliveryInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 100_000))]
     pub rate_per_second: Option<u32>,
+    /// Most messages of one tenant that are in progress at a time, in the whole cluster; unlimited if left
+    /// out. Its other messages wait. Only a patch may give 0, which lifts the limit that others have set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 10_000))]
+    pub tenant_concurrency: Option<u16>,
     /// How the `Idempotency-Key` header is written: `bare` (the default), or `quoted`, as the IETF's draft
     /// asks for.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -265,6 +270,7 @@ setting_fields! {
     Headers = delivery.headers,
     MaxAge = delivery.max_age_s,
     Rate = delivery.rate_per_second,
+    TenantConcurrency = delivery.tenant_concurrency,
     IdempotencyKey = delivery.idempotency_key,
     Body = delivery.body,
     Ordering = delivery.ordering,

@@ -135,6 +135,9 @@ pub struct DeliveryView {
     /// Most deliveries a second, from all nodes together; unlimited if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate_per_second: Option<u32>,
+    /// Most messages of one tenant that are in progress at a time, in the whole cluster; unlimited if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant_concurrency: Option<u16>,
     /// How the `Idempotency-Key` header is written: `bare` or `quoted`.
     #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::KeyForm))]
     pub idempotency_key: String,

@@ -371,6 +371,19 @@ tests:
           - exp_labels: {severity: warning, service: ledger}
             exp_annotations: {summary: "2 ordering keys of `ledger` are blocked"}
 
+  - name: A paused tenant is an alert after five minutes
+    interval: 1m
+    input_series:
+      - series: hub_service_paused_tenants{job="message-hub", instance="a", service="webhooks"}
+        values: 0 2 2 2 2 2 2 2 0
+    alert_rule_test:
+      - {alertname: MessageHubTenantPaused, eval_time: 4m, exp_alerts: []}
+      - alertname: MessageHubTenantPaused
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, service: webhooks}
+            exp_annotations: {summary: "`webhooks` keeps failing the messages of 2 tenants, which are paused"}
+
   - name: An outbox is an alert once it has been unhealthy for two minutes
     interval: 1m
     input_series:

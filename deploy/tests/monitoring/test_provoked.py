@@ -100,6 +100,14 @@ def test_a_dead_letter_of_a_strict_service(nodes: list[Node], prometheus: Promet
     fires(prometheus, "MessageHubKeysBlocked", service="ledger")
 
 
+def test_a_tenant_whose_messages_all_fail(nodes: list[Node], prometheus: Prometheus) -> None:
+    register(nodes[0], {"webhooks": Service(lambda _path: 500)})
+    message = ("--sender", "tester", "--target", "webhooks", "--type", "tested", "--content", "1")
+    for _ in range(6):
+        command(nodes[0], "messages", "send", *message, "--tenant", "acme")
+    fires(prometheus, "MessageHubTenantPaused", service="webhooks")
+
+
 def test_a_participant_that_does_not_hear_the_decision(nodes: list[Node], prometheus: Prometheus) -> None:
     def busy(path: str) -> int:
         return 200 if path.endswith("/prepare") else 503

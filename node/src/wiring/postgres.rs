@@ -96,7 +96,8 @@ pub(crate) async fn open(
         let vacuum = vacuum_check(checked_store.old_snapshot_holder());
         let broker = publisher.as_ref().map(rabbitmq::readiness_check);
         let disk = log_disk_check(*headroom.borrow());
-        [database_check(), copy.check(), vacuum].into_iter().chain(broker).chain([disk]).collect()
+        let flows = flow_index_check(checked_store.has_flow_index());
+        [database_check(), copy.check(), vacuum, flows].into_iter().chain(broker).chain([disk]).collect()
     };
     Ok(MessagePlane {
         transactions: Arc::clone(&store) as _,
@@ -127,6 +128,19 @@ fn vacuum_check(holder: Option<String>) -> Check {
         None => (CheckStatus::Ok, "no old snapshot slows this node down".to_owned()),
     };
     Check { name: "vacuum", status, detail }
+}
+
+fn flow_index_check(exists: bool) -> Check {
+    let (status, detail) = if exists {
+        (CheckStatus::Ok, "the index of flows is built")
+    } else {
+        (
+            CheckStatus::Degraded,
+            "the index of flows is not built yet, so tenants get no turns, pauses or limits; if that lasts, run \
+             `message-hub migrate` as the owner of the tables",
+        )
+    };
+    Check { name: "flow_index", status, detail: detail.to_owned() }
 }
 
 fn start_control_copy(

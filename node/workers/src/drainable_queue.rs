@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::control::State;
 use hub_core::delivery::Settlement;
+use hub_core::fairness::TenantKey;
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::port::{Claimed, DeliveryQueue, FreeSlots, QueueSignal, StoreError};
 use hub_core::time::Timestamp;
@@ -79,10 +80,11 @@ impl DeliveryQueue for DrainableQueue {
     async fn claim_untried(
         &self,
         target: &ServiceName,
+        paused_tenant: Option<TenantKey>,
         lease: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
-        self.inner.claim_untried(target, lease, deadline).await
+        self.inner.claim_untried(target, paused_tenant, lease, deadline).await
     }
 
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError> {
@@ -126,6 +128,7 @@ mod tests {
         async fn claim_untried(
             &self,
             _: &ServiceName,
+            _: Option<TenantKey>,
             _: Duration,
             _: Instant,
         ) -> Result<Option<Claimed>, StoreError> {

@@ -1,24 +1,28 @@
 //! Claims due messages, and ends claims whose leases have expired.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use hub_core::delivery::{Claim, LEASE_EXPIRED_ERROR, LEASE_GRACE_PERIOD};
-use hub_core::id::{MessageId, NodeId, ServiceName};
+use hub_core::fairness::{FlowCounts, FlowKey};
+use hub_core::id::{NodeId, ServiceName};
 use hub_core::message::AGING_INTERVAL;
-use hub_core::port::{Claimed, FreeSlots, StoreError};
+use hub_core::port::{BacklogSize, Claimed, FreeSlots, StoreError};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
+use super::backlog::CounterShard;
 use super::error::{PgError, with_deadline};
-use super::floors::above_floor;
+use super::floors::{QueuePosition, above_floor};
 use super::inner::Inner;
+use super::planned_claim::{self, PlannedTarget};
+use super::pool_handle::ConnectionGuard;
 use super::session::Isolation;
 use super::signals::UnusedClaim;
-use super::tables::{PgQuery, messages};
+use super::tables::{PgQuery, array, messages};
 use super::{clock_offset, row, saga_fence};
 use crate::freeze::FreezeDetector;
 use crate::rabbitmq::RowClaimRequest;
@@ -133,7 +137,7 @@ impl LeaseScanner {
         self.state.lock().last_scan = None;
     }
 
-    fn floor(&self) -> i64 {
+    pub(super) fn floor(&self) -> i64 {
         self.state.lock().floor
     }
 }
@@ -166,7 +170,9 @@ pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u6
         expired.extend(row::get::<Option<Uuid>>(row, "id")?.map(|_| row));
     }
     let count = i64::try_from(expired.len()).unwrap_or(i64::MAX);
-    inner.floors.lower_to_rows(expired)?;
+    for row in expired {
+        inner.record_waiting(QueuePosition::read(row)?, true);
+    }
     inner.lease_scanner.finish_scan(database_now, count < MAX_EXPIRED_PER_SCAN);
     Ok(count.cast_unsigned())
 }
@@ -192,19 +198,9 @@ pub(super) async fn claim_by_id(
     total_bytes: u64,
     deadline: Instant,
 ) -> Result<Vec<Claimed>, StoreError> {
-    let leases: Vec<Duration> = requests.iter().map(|one| one.lease).collect();
-    let shard = inner.shards.acquire();
-    let query = sqlx::query(CLAIM_BY_ID.as_str())
-        .bind(requests.iter().map(|one| one.id.0).collect::<Vec<_>>())
-        .bind(leases.iter().copied().map(row::millis).collect::<Vec<_>>())
-        .bind(owner.0.cast_signed())
-        .bind(shard.number)
-        .bind(requests.iter().map(|one| byte_limit(one.max_bytes)).collect::<Vec<_>>())
-        .bind(byte_limit(total_bytes));
-
-    let claimed = grant(inner, deadline, query, &leases).await?;
-    inner.shards.release(shard);
-    Ok(claimed)
+    let mut transaction = ClaimTransaction::begin(inner, owner, deadline).await?;
+    let result = transaction.claim_by_id(requests, total_bytes).await;
+    transaction.commit(result).await
 }
 
 /// Claims due messages for this node or for a consumer: at most `max_bytes`, unless the first one is larger.
@@ -218,108 +214,211 @@ pub(super) async fn claim(
     expire_leases(inner, deadline).await.map_err(PgError::into_read_error)?;
 
     let wants = FreeSlots::merge(&wants);
-    let targets: Vec<&str> = wants.iter().map(|want| want.target.as_str()).collect();
-    let counts: Vec<i64> = wants.iter().map(|want| i64::from(want.count)).collect();
-    let leases: Vec<Duration> = wants.iter().map(|want| want.lease).collect();
-    let millis: Vec<i64> = leases.iter().copied().map(row::millis).collect();
-    let shard = inner.shards.acquire();
-    let query = sqlx::query(CLAIM.as_str())
-        .bind(targets)
-        .bind(counts)
-        .bind(millis)
-        .bind(owner.0.cast_signed())
-        .bind(shard.number)
-        .bind(row::millis(AGING_INTERVAL))
-        .bind(byte_limit(max_bytes))
-        .bind(wants.iter().map(|want| byte_limit(want.max_bytes)).collect::<Vec<_>>())
-        .bind(byte_limit(FreeSlots::total_bytes(&wants)))
-        .bind(inner.floors.to_json());
+    let mut budget = ByteBudget { max_bytes, enough_bytes: FreeSlots::total_bytes(&wants), is_unused: true };
+    let version = |want: &FreeSlots| inner.schedulers.with(&want.target, |scheduler| scheduler.version());
+    let versions: HashMap<_, _> = wants.iter().map(|want| (want.target.clone(), version(want))).collect();
+    let (mut planned, mut by_due_time) = split_by_plan(inner, wants);
+    if planned.is_empty() && by_due_time.is_empty() {
+        return Ok(Vec::new());
+    }
 
-    let claimed = grant(inner, deadline, query, &leases).await?;
-    inner.shards.release(shard);
+    let mut transaction = ClaimTransaction::begin(inner, owner, deadline).await?;
+    let (mut results, mut drained) = (Vec::new(), Vec::new());
+    let claimed = async {
+        let rest;
+        (results, rest) = planned_claim::claim_shares(&mut transaction, &mut planned, &mut budget).await?;
+        by_due_time.extend(rest);
+        drained = transaction.claim_by_due_time(&by_due_time, &budget).await?;
+        Ok(())
+    };
+    let result = claimed.await;
+    let claimed = transaction.commit(result).await?;
+
+    planned.into_iter().zip(results).for_each(|(target, results)| target.finish(results));
+    for (target, as_of) in drained.iter().filter_map(|target| versions.get_key_value(target)) {
+        inner.schedulers.with(target, |scheduler| scheduler.record_drained(*as_of));
+    }
     Ok(claimed)
+}
+
+/// Separates the targets that need a plan from the others, and drops those whose flows are all paused.
+fn split_by_plan(inner: &Inner, wants: Vec<FreeSlots>) -> (Vec<PlannedTarget<'_>>, Vec<FreeSlots>) {
+    let (mut planned, mut by_due_time) = (Vec::new(), Vec::new());
+    for want in wants {
+        let rules = inner.flow_rules(&want.target);
+        if !inner.flow_index.is_valid() || !inner.schedulers.needs_plan(&want.target, &rules) {
+            by_due_time.push(want);
+        } else if !inner.schedulers.is_held_back(&want.target, &rules, &FlowCounts::default()) {
+            planned.push(PlannedTarget::new(inner, want, rules));
+        }
+    }
+    (planned, by_due_time)
+}
+
+/// How many more bytes a claim may take, over all its targets.
+pub(super) struct ByteBudget {
+    /// No message may exceed this, except the first.
+    max_bytes: u64,
+    /// The last message may exceed this.
+    enough_bytes: u64,
+    is_unused: bool,
+}
+
+impl ByteBudget {
+    /// Counts a message if it fits.
+    pub(super) const fn try_spend(&mut self, bytes: u64) -> bool {
+        let fits = self.enough_bytes > 0 && (self.is_unused || bytes <= self.max_bytes);
+        if fits {
+            self.max_bytes = self.max_bytes.saturating_sub(bytes);
+            self.enough_bytes = self.enough_bytes.saturating_sub(bytes);
+            self.is_unused = false;
+        }
+        fits
+    }
 }
 
 fn byte_limit(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-/// Finds the newest due message of a target that has not failed yet.
-pub(super) async fn newest_untried(
-    inner: &Inner,
-    target: &ServiceName,
-    deadline: Instant,
-) -> Result<Option<MessageId>, PgError> {
-    let query = || sqlx::query(UNTRIED).bind(target.as_str());
-    let rows = inner.work.read("looking for a message that has not failed", deadline, query).await?;
-    rows.first().map(|row| row::message_id(row, "id")).transpose()
-}
-
 /// The select list of the claiming statements, from `claimed c` and `messages m`.
 fn claimed_columns() -> String {
     let message = messages::select_list();
     format!(
-        "{message}, c.owner, c.attempt, c.retry_count, c.ordinal, hub_millis(c.claimed_at) AS claimed_at, c.error_message"
+        "{message}, c.owner, c.attempt, c.retry_count, c.ordinal, hub_millis(c.claimed_at) AS claimed_at, c.error_message, \
+         c.flow"
     )
 }
 
-/// Runs a claiming statement. Its column `ordinal` is the position in `leases`, counted from 1, of the
-/// message's lease.
-async fn grant(
-    inner: &Inner,
+/// The statements of one claim. They run in a transaction, so that the claims to release are known if the
+/// commit is not confirmed.
+pub(super) struct ClaimTransaction<'a> {
+    pub(super) inner: &'a Inner,
+    pub(super) owner: NodeId,
+    guard: ConnectionGuard<'a>,
+    shard: CounterShard,
     deadline: Instant,
-    query: sqlx::query::Query<'_, sqlx::Postgres, sqlx::postgres::PgArguments>,
-    leases: &[Duration],
-) -> Result<Vec<Claimed>, StoreError> {
-    let started = inner.ports.clock.now();
-    let claimed = run_in_transaction(inner, deadline, query, |row| {
-        let ordinal: i64 = row::get(row, "ordinal")?;
-        let at = usize::try_from(ordinal - 1).unwrap_or(usize::MAX);
-        let lease = leases.get(at).copied().unwrap_or_default();
-        read_claimed(row, started.plus(lease))
-    })
-    .await?;
-
-    Ok(saga_fence::filter(inner, claimed, deadline).await)
+    /// Each with the time of its claim, by the database's clock.
+    claimed: Vec<(Claimed, Timestamp)>,
 }
 
-/// Runs a claiming statement in a transaction, so that the claims to release are known if the commit is not
-/// confirmed.
-async fn run_in_transaction(
-    inner: &Inner,
-    deadline: Instant,
-    query: sqlx::query::Query<'_, sqlx::Postgres, sqlx::postgres::PgArguments>,
-    read: impl Fn(&PgRow) -> Result<Claimed, PgError> + Send,
-) -> Result<Vec<Claimed>, StoreError> {
-    let during = "claiming messages";
-    let mut guard = inner.work.begin(Isolation::ReadCommitted, deadline).await?;
-    let connection = guard.connection();
-    let granted = async {
-        let rows = with_deadline(during, deadline, query.fetch_all(&mut *connection)).await?;
-        let claimed = rows.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-        // One statement makes all its claims at the same time.
-        let claimed_at = rows.first().map(|row| row::time(row, "claimed_at")).transpose()?;
-        Ok((claimed, claimed_at))
-    };
-    let (claimed, claimed_at) = match granted.await {
-        Ok(claimed) => claimed,
-        Err(error) => return guard.finish(Err(error)).await.map_err(PgError::into_read_error),
-    };
-
-    match guard.finish(Ok(())).await {
-        Ok(()) => Ok(claimed),
-        Err(error) => {
-            inner
-                .signals
-                .push_unused(claimed.into_iter().map(|one| UnusedClaim { claim: one.claim, claimed_at }));
-            Err(error.into())
-        }
+impl<'a> ClaimTransaction<'a> {
+    pub(super) async fn begin(
+        inner: &'a Inner,
+        owner: NodeId,
+        deadline: Instant,
+    ) -> Result<Self, StoreError> {
+        let guard = inner.work.begin(Isolation::ReadCommitted, deadline).await?;
+        Ok(Self { inner, owner, guard, shard: inner.shards.acquire(), deadline, claimed: Vec::new() })
     }
+
+    pub(super) async fn fetch(&mut self, query: PgQuery) -> Result<Vec<PgRow>, PgError> {
+        with_deadline("claiming messages", self.deadline, query.fetch_all(self.guard.connection())).await
+    }
+
+    /// See [`claim_by_id`].
+    pub(super) async fn claim_by_id(
+        &mut self,
+        requests: &[RowClaimRequest],
+        total_bytes: u64,
+    ) -> Result<(), PgError> {
+        if requests.is_empty() {
+            return Ok(());
+        }
+
+        let query = sqlx::query(CLAIM_BY_ID.as_str())
+            .bind(array(requests, |one| one.id.0))
+            .bind(array(requests, |one| row::millis(one.lease)))
+            .bind(self.owner.0.cast_signed())
+            .bind(self.shard.number)
+            .bind(array(requests, |one| byte_limit(one.max_bytes)))
+            .bind(byte_limit(total_bytes));
+        self.grant(query, requests.iter().map(|one| one.lease).collect()).await
+    }
+
+    /// Returns the targets that have no due message left.
+    async fn claim_by_due_time(
+        &mut self,
+        wants: &[FreeSlots],
+        budget: &ByteBudget,
+    ) -> Result<Vec<ServiceName>, PgError> {
+        if wants.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let query = sqlx::query(CLAIM.as_str())
+            .bind(array(wants, |want| want.target.as_str()))
+            .bind(array(wants, |want| i64::from(want.count)))
+            .bind(array(wants, |want| row::millis(want.lease)))
+            .bind(self.owner.0.cast_signed())
+            .bind(self.shard.number)
+            .bind(row::millis(AGING_INTERVAL))
+            .bind(byte_limit(budget.max_bytes))
+            .bind(array(wants, |want| byte_limit(want.max_bytes)))
+            .bind(byte_limit(budget.enough_bytes))
+            .bind(self.inner.floors.to_json())
+            .bind(budget.is_unused);
+        let before = self.claimed.len();
+        self.grant(query, wants.iter().map(|want| want.lease).collect()).await?;
+
+        let mut granted = HashMap::<_, BacklogSize>::new();
+        for (Claimed { message, .. }, _) in self.claimed.iter().skip(before) {
+            let size = granted.entry(&message.target).or_default();
+            *size = size.plus(BacklogSize { count: 1, bytes: message.bytes() });
+        }
+
+        // Close to a limit on bytes, the next message may only have been too large.
+        let total: u64 = granted.values().map(|size| size.bytes).sum();
+        let is_drained = |want: &&FreeSlots| {
+            let size = granted.get(&want.target).copied().unwrap_or_default();
+            size.count < want.count.into() && size.bytes < want.max_bytes
+        };
+        let has_bytes_left = total < budget.enough_bytes && total < budget.max_bytes / 2;
+        Ok(wants
+            .iter()
+            .filter(|want| has_bytes_left && is_drained(want))
+            .map(|want| want.target.clone())
+            .collect())
+    }
+
+    /// Runs a claiming statement, whose rows name their position in `leases`.
+    async fn grant(&mut self, query: PgQuery, leases: Vec<Duration>) -> Result<(), PgError> {
+        let started = self.inner.ports.clock.now();
+
+        for row in &self.fetch(query).await? {
+            let lease = leases.get(read_position(row)?).copied().unwrap_or_default();
+            let flow = self.inner.flow_index.flow(row::flow(row, "flow")?);
+            self.claimed.push((read_claimed(row, flow, started.plus(lease))?, row::time(row, "claimed_at")?));
+        }
+        Ok(())
+    }
+
+    /// Commits if the statements have succeeded, and returns the claims.
+    pub(super) async fn commit(self, result: Result<(), PgError>) -> Result<Vec<Claimed>, StoreError> {
+        let Self { inner, guard, shard, deadline, claimed, .. } = self;
+        if let Err(error) = result {
+            return guard.finish(Err(error)).await.map_err(PgError::into_read_error);
+        }
+
+        if let Err(error) = guard.finish(Ok(())).await {
+            let unused =
+                claimed.into_iter().map(|(one, at)| UnusedClaim { claim: one.claim, claimed_at: Some(at) });
+            inner.signals.push_unused(unused);
+            return Err(error.into());
+        }
+        inner.shards.release(shard);
+        Ok(saga_fence::filter(inner, claimed.into_iter().map(|(one, _)| one).collect(), deadline).await)
+    }
+}
+
+/// Reads the column `ordinal`, which counts from 1, as an index into the statement's arrays.
+pub(super) fn read_position(row: &PgRow) -> Result<usize, PgError> {
+    Ok(usize::try_from(row::get::<i64>(row, "ordinal")? - 1).unwrap_or(usize::MAX))
 }
 
 /// Reads a claimed message. `lease_end` is counted from before the request, so the lease never ends later on
 /// this node than in the database.
-fn read_claimed(row: &PgRow, lease_end: Timestamp) -> Result<Claimed, PgError> {
+fn read_claimed(row: &PgRow, flow: FlowKey, lease_end: Timestamp) -> Result<Claimed, PgError> {
     let message = messages::read(row)?;
     let claim = Claim {
         message: message.id,
@@ -329,7 +428,7 @@ fn read_claimed(row: &PgRow, lease_end: Timestamp) -> Result<Claimed, PgError> {
         lease_end,
     };
     let last_error = row::text(row, "error_message")?;
-    Ok(Claimed { claim, message, retry_count: row::count(row, "retry_count")?, last_error })
+    Ok(Claimed { claim, message, retry_count: row::count(row, "retry_count")?, last_error, flow })
 }
 
 /// Which leases a search for due messages looks at.

@@ -25,7 +25,7 @@ pub(super) struct QueuedMessage {
 }
 
 impl QueuedMessage {
-    /// Reads the columns `id`, `target`, `priority`, `due` and `wait`.
+    /// Reads the columns `id`, `target`, `priority`, `flow`, `due` and `wait`.
     pub(super) fn read(row: &PgRow) -> Result<Self, PgError> {
         Ok(Self {
             message: read_outgoing(row)?,
@@ -42,7 +42,7 @@ pub(super) fn publish_lease(inner: &Inner) -> Option<i64> {
 
 /// The rows of those that are due must have this node's [`publish_lease`].
 pub(super) async fn dispatch(inner: &Inner, queued: Vec<QueuedMessage>, deadline: Instant) {
-    inner.floors.lower(queued.iter().map(|one| one.position.clone()));
+    queued.iter().for_each(|one| inner.record_waiting(one.position.clone(), one.wait.is_zero()));
 
     let (due, later): (Vec<_>, Vec<_>) = queued.into_iter().partition(|one| one.wait.is_zero());
     let later = later.iter().map(|one| one.wait).min().map(|wait| inner.ports.clock.now().plus(wait));
@@ -58,8 +58,9 @@ pub(super) async fn dispatch(inner: &Inner, queued: Vec<QueuedMessage>, deadline
 /// Publishes messages that are marked as being published by this node. Those for which the broker has no room
 /// follow later.
 async fn publish(inner: &Inner, outbox: &dyn Outbox, due: Vec<Outgoing>, deadline: Instant) {
-    let (outgoing, parked): (Vec<_>, Vec<_>) =
-        due.into_iter().partition(|one| outbox.reserve(&one.target).is_some());
+    let (outgoing, parked): (Vec<_>, Vec<_>) = due
+        .into_iter()
+        .partition(|one| !inner.bypasses_broker(&one.target) && outbox.reserve(&one.target).is_some());
     if !outgoing.is_empty() {
         outbox.publish(outgoing);
     }

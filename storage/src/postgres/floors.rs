@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use hub_core::fairness::FlowKey;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::Priority;
 use hub_core::time::Timestamp;
@@ -34,17 +35,19 @@ pub(super) fn above_floor(floors: &str, target: &str) -> String {
 pub(super) struct QueuePosition {
     pub(super) target: ServiceName,
     pub(super) priority: Priority,
+    pub(super) flow: FlowKey,
     /// By the database's clock.
     pub(super) due: Timestamp,
     pub(super) id: MessageId,
 }
 
 impl QueuePosition {
-    /// Reads the columns `target`, `priority`, `due` and `id`.
+    /// Reads the columns `target`, `priority`, `flow`, `due` and `id`.
     pub(super) fn read(row: &PgRow) -> Result<Self, PgError> {
         Ok(Self {
             target: row::service(row, "target")?,
             priority: row::priority(row, "priority")?,
+            flow: row::flow(row, "flow")?,
             due: row::time(row, "due")?,
             id: row::message_id(row, "id")?,
         })
@@ -56,7 +59,7 @@ impl QueuePosition {
 struct LowestPositions(BTreeMap<(ServiceName, Priority), (Timestamp, MessageId)>);
 
 impl LowestPositions {
-    fn add(&mut self, QueuePosition { target, priority, due, id }: QueuePosition) {
+    fn add(&mut self, QueuePosition { target, priority, due, id, .. }: QueuePosition) {
         let lowest = self.0.entry((target, priority)).or_insert((due, id));
         *lowest = (due, id).min(*lowest);
     }
@@ -123,14 +126,6 @@ impl Floors {
         }
     }
 
-    /// Like [`lower`](Self::lower), for rows with the columns of a [`QueuePosition`].
-    pub(super) fn lower_to_rows<'a>(&self, rows: impl IntoIterator<Item = &'a PgRow>) -> Result<(), PgError> {
-        if self.is_enabled() {
-            self.lower(rows.into_iter().map(QueuePosition::read).collect::<Result<Vec<_>, _>>()?);
-        }
-        Ok(())
-    }
-
     /// Precedes the scan for [`raise`](Self::raise). Returns the targets that it must not leave out.
     pub(super) fn begin_scan(&self) -> Vec<ServiceName> {
         let mut state = self.0.lock();
@@ -182,6 +177,7 @@ mod tests {
         QueuePosition {
             target: "stock".parse().unwrap(),
             priority: Priority::new(4).unwrap(),
+            flow: FlowKey::UNKNOWN,
             due: Timestamp::from_millis(due),
             id: MessageId(Uuid::from_u128(id)),
         }

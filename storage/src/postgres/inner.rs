@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use hub_core::fairness::Head;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -10,7 +11,8 @@ use super::accept::WriteQueue;
 use super::backlog::CounterShards;
 use super::claim::LeaseScanner;
 use super::connector::Connector;
-use super::floors::Floors;
+use super::floors::{Floors, QueuePosition};
+use super::flow_index::FlowIndex;
 use super::load::LoadTracker;
 use super::options::{Options, Ports};
 use super::pool_handle::PoolHandle;
@@ -20,7 +22,8 @@ use super::signals::Signals;
 use super::unpublished::Unpublished;
 use super::write_health::WriteHealth;
 use super::{promoter, retention};
-use crate::fair_queues::FairQueues;
+use crate::backlog_rooms::BacklogRooms;
+use crate::schedulers::Schedulers;
 
 pub(super) struct Inner {
     pub(super) options: Options,
@@ -42,7 +45,9 @@ pub(super) struct Inner {
     /// What holds a snapshot that slows this node down.
     pub(super) old_snapshot: Mutex<Option<String>>,
     pub(super) loads: LoadTracker,
-    pub(super) fair_queues: FairQueues,
+    pub(super) rooms: BacklogRooms,
+    pub(super) schedulers: Schedulers,
+    pub(super) flow_index: FlowIndex,
     pub(super) later_retries: LaterRetries,
     pub(super) lease_scanner: LeaseScanner,
     pub(super) retention: retention::Progress,
@@ -52,5 +57,15 @@ impl Inner {
     /// The deadline for calls that have none of their own.
     pub(super) fn default_deadline(&self) -> Instant {
         default_deadline(self.ports.clock.instant())
+    }
+
+    /// Makes sure that claims find a row which this node has put into its queue.
+    pub(super) fn record_waiting(&self, position: QueuePosition, is_due: bool) {
+        let QueuePosition { ref target, priority, flow, due, id } = position;
+        if is_due {
+            let flow = self.flow_index.flow(flow);
+            self.schedulers.with(target, |scheduler| scheduler.add(priority, flow, Head { due, id }));
+        }
+        self.floors.lower([position]);
     }
 }

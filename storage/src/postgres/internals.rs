@@ -18,8 +18,8 @@ use super::session::{self, Purpose};
 use super::store::Store;
 use super::{
     archive, backfills, backlog, blocked_keys, claim, consumers, dead_letter_groups, dead_letter_retention,
-    erasure, expedite, held, key_locks, list, load, old_snapshot, outbox, promoter, queue_reader, record,
-    retention, settle, sweep, unpublished,
+    erasure, expedite, held, key_locks, list, load, old_snapshot, outbox, planned_claim, promoter,
+    queue_reader, record, retention, settle, sweep, unpublished,
 };
 use crate::listing::{ScanState, plan_scans};
 use crate::suite::RealClock;
@@ -39,7 +39,7 @@ pub fn session_settings() -> String {
 
 /// The statements that read large tables, each with a name.
 #[must_use]
-pub fn statements() -> [(&'static str, &'static str); 64] {
+pub fn statements() -> [(&'static str, &'static str); 68] {
     static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None, &Floors::default()));
     [
         ("promote", PROMOTE.as_str()),
@@ -91,7 +91,11 @@ pub fn statements() -> [(&'static str, &'static str); 64] {
         ("count due", queue_reader::COUNT_DUE.as_str()),
         ("sum scheduled", queue_reader::SUM_SCHEDULED.as_str()),
         ("subtract unscheduled", queue_reader::SUBTRACT_UNSCHEDULED.as_str()),
-        ("due times", queue_reader::DUE_TIMES.as_str()),
+        ("list heads", queue_reader::LIST_HEADS),
+        ("count flows", queue_reader::COUNT_FLOWS.as_str()),
+        ("pick shares", planned_claim::PICK_SHARES),
+        ("count leases", planned_claim::COUNT_LEASES),
+        ("untried in a flow", planned_claim::UNTRIED_IN_FLOW),
         ("pick", queue_reader::PICK.as_str()),
         ("sizes", list::SELECT_SIZES),
         ("loads", load::TARGET_LOADS.as_str()),
@@ -132,7 +136,11 @@ pub fn statements_with_indexes() -> Vec<(String, &'static str)> {
         (queue_reader::COUNT_DUE.clone(), "deliveries_due"),
         (queue_reader::SUM_SCHEDULED.clone(), "deliveries_due"),
         (queue_reader::SUBTRACT_UNSCHEDULED.clone(), "deliveries_due"),
-        (queue_reader::DUE_TIMES.clone(), "deliveries_due"),
+        (queue_reader::COUNT_FLOWS.clone(), "deliveries_due"),
+        (queue_reader::LIST_HEADS.to_owned(), "deliveries_flow"),
+        (planned_claim::PICK_SHARES.to_owned(), "deliveries_flow"),
+        (planned_claim::UNTRIED_IN_FLOW.to_owned(), "deliveries_flow"),
+        (planned_claim::COUNT_LEASES.to_owned(), "deliveries_lease"),
         (queue_reader::PICK.clone(), "deliveries_due"),
         (claim::UNTRIED.to_owned(), "deliveries_due"),
         (promoter::statement(None, &Floors::default()), "deliveries_head"),

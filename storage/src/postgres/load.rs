@@ -206,7 +206,7 @@ impl LoadTracker {
         Timestamp::from_millis(now.as_millis().saturating_add(self.state.lock().clock_lead))
     }
 
-    /// Reads all targets' counters, and returns those that a fair queue needs.
+    /// Reads all targets' counters, and returns those that the limits of backlogs need.
     pub(super) async fn refresh(
         &self,
         pool: &PoolHandle,

@@ -12,6 +12,7 @@ use super::accept::WriteQueue;
 use super::backlog::CounterShards;
 use super::claim::LeaseScanner;
 use super::connector::Connector;
+use super::flow_index::FlowIndex;
 use super::inner::Inner;
 use super::load::LoadTracker;
 use super::metrics::Metrics;
@@ -28,7 +29,8 @@ use super::unpublished::Unpublished;
 use super::write_health::WriteHealth;
 use crate::ScheduledLimit;
 use crate::ServerUrl;
-use crate::fair_queues::FairQueues;
+use crate::backlog_rooms::BacklogRooms;
+use crate::schedulers::Schedulers;
 
 /// Settings of the store.
 #[derive(Clone, Debug)]
@@ -113,7 +115,9 @@ impl Options {
             loads: LoadTracker::new(Arc::clone(&floors)),
             floors,
             old_snapshot: Mutex::default(),
-            fair_queues: FairQueues::default(),
+            rooms: BacklogRooms::default(),
+            schedulers: Schedulers::new(Arc::clone(&ports.slots)),
+            flow_index: FlowIndex::default(),
             later_retries: LaterRetries::default(),
             lease_scanner: LeaseScanner::default(),
             retention: retention::Progress::default(),

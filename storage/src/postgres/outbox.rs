@@ -118,6 +118,10 @@ impl OutboxStore for Store {
         read.await.map_err(PgError::into_read_error)
     }
 
+    fn bypasses_broker(&self, target: &ServiceName) -> bool {
+        self.inner().bypasses_broker(target)
+    }
+
     async fn oldest_due(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
         let inner = self.inner();
         claim::queue_delays(inner, inner.default_deadline()).await.map_err(PgError::into_read_error)

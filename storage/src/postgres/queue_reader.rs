@@ -5,16 +5,16 @@ use std::sync::LazyLock;
 use std::time::Instant;
 
 use async_trait::async_trait;
-use hub_core::fairness::{DueProfile, FlowSample, SampledMessage};
+use hub_core::fairness::{FlowCounts, FlowKey, FlowSample, Head, SampledMessage};
 use hub_core::id::ServiceName;
 use hub_core::message::Priority;
 use hub_core::port::{BacklogSize, StoreError};
-use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 
 use super::error::PgError;
 use super::inner::Inner;
+use super::planned_claim::read_head;
 use super::row;
 use crate::queue_reader::QueueReader;
 
@@ -30,7 +30,7 @@ const IS_BEHIND: &str = "d.due >= '9999-01-01'";
 /// others. The order keeps the planner from a bitmap scan, which reads the whole range before its first row.
 fn waiting(range: &str, limit: &str) -> String {
     format!(
-        "generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (SELECT d.id, d.status, d.bytes, d.due FROM deliveries d \
+        "generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (SELECT d.id, d.status, d.bytes, d.flow FROM deliveries d \
             WHERE d.target = $1 AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' AND {range} \
             ORDER BY d.due LIMIT {limit}) AS w"
     )
@@ -73,11 +73,16 @@ static SUM_LATER_RETRIES: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-pub(super) static DUE_TIMES: LazyLock<String> = LazyLock::new(|| {
+pub(super) const LIST_HEADS: &str = include_str!("sql/list_heads.sql");
+
+/// Looks for retries only among the first `$2` later messages, because a million scheduled ones may follow.
+pub(super) static COUNT_FLOWS: LazyLock<String> = LazyLock::new(|| {
     format!(
-        "SELECT level.priority::int2, hub_millis(w.due) AS due FROM unnest(ARRAY{:?}) AS r(rank) CROSS JOIN {} ORDER BY w.due",
-        DueProfile::RANKS,
-        waiting(IS_DUE, "1 OFFSET r.rank")
+        "SELECT a.flow, count(*) AS count FROM (SELECT w.flow FROM {} UNION ALL SELECT w.flow FROM {} \
+            UNION ALL SELECT w.flow FROM {} WHERE w.status <> 'pending') AS a GROUP BY a.flow",
+        waiting(IS_DUE, "ALL"),
+        waiting(IS_BEHIND, "ALL"),
+        waiting(IS_LATER, "$2::int8")
     )
 });
 
@@ -86,7 +91,7 @@ pub(super) static PICK: LazyLock<String> = LazyLock::new(|| {
     format!(
         "WITH picked AS MATERIALIZED (SELECT a.id FROM (SELECT w.id FROM {} UNION ALL SELECT w.id FROM {} \
             UNION ALL SELECT w.id FROM {} WHERE w.status <> 'pending' OFFSET 0) AS a WHERE random() * $2::int8 < 1 LIMIT {}) \
-         SELECT m.sender_service, m.extras, m.priority, coalesce(m.deliver_at > m.created_at, false) AS is_delayed \
+         SELECT m.sender_service, m.extras, coalesce(m.deliver_at > m.created_at, false) AS is_delayed \
          FROM picked p JOIN messages m ON m.id = ANY (ARRAY[p.id])",
         waiting(IS_DUE, "ALL"),
         waiting(IS_BEHIND, "ALL"),
@@ -158,11 +163,19 @@ impl QueueReader for Inner {
         }
     }
 
-    async fn due_times(&self, target: &ServiceName) -> Result<Vec<(Priority, Timestamp)>, StoreError> {
-        self.read_queue(&DUE_TIMES, target, &[], |row| {
-            Ok((row::priority(row, "priority")?, row::time(row, "due")?))
-        })
-        .await
+    async fn list_heads(&self, target: &ServiceName) -> Result<Vec<(Priority, FlowKey, Head)>, StoreError> {
+        let read =
+            |row: &PgRow| Ok((row::priority(row, "priority")?, row::flow(row, "flow")?, read_head(row)?));
+        self.read_queue(LIST_HEADS, target, &[], read).await
+    }
+
+    async fn count_flows(
+        &self,
+        target: &ServiceName,
+        waiting: BacklogSize,
+    ) -> Result<FlowCounts, StoreError> {
+        let read = |row: &PgRow| Ok((row::flow(row, "flow")?, row::sum(row, "count")?));
+        Ok(self.read_queue(&COUNT_FLOWS, target, &[waiting.count], read).await?.into_iter().collect())
     }
 
     async fn pick(
@@ -175,7 +188,6 @@ impl QueueReader for Inner {
             Ok(SampledMessage::new(
                 row::service(row, "sender_service")?,
                 extras.as_deref(),
-                row::priority(row, "priority")?,
                 row::get(row, "is_delayed")?,
             ))
         };

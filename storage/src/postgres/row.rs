@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::fairness::FlowKey;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Extras, Priority, Status};
 use hub_core::time::Timestamp;
@@ -33,6 +34,10 @@ where
     T: Decode<'r, Postgres> + Type<Postgres>,
 {
     row.try_get(column).map_err(|error| PgError::Corrupt(format!("column {column}: {error}")))
+}
+
+pub(super) fn flow(row: &PgRow, column: &str) -> Result<FlowKey, PgError> {
+    get(row, column).map(FlowKey::from_stored)
 }
 
 pub(super) fn time(row: &PgRow, column: &str) -> Result<Timestamp, PgError> {

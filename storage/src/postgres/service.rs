@@ -13,7 +13,7 @@ use super::backlog::MERGE_SHARDS;
 use super::inner::Inner;
 use super::setup::{CAN_CREATE_PARTITIONS, MAKE_UPCOMING_PARTITIONS, PARTITION_DAYS_AHEAD};
 use super::signals::UnusedClaim;
-use super::{accept, claim, old_snapshot, promoter, settle, unpublished, write_health};
+use super::{accept, claim, flow_index, old_snapshot, promoter, settle, unpublished, write_health};
 use crate::throttle::throttle_delay;
 
 /// Interval between reads of the backlogs.
@@ -58,6 +58,8 @@ impl Service {
             tokio::join!(
                 poll_backlogs(&inner),
                 poll_due(&inner),
+                list_flows(&inner),
+                flow_index::run(&inner),
                 inner.lease_scanner.freezes.run(),
                 promoter::run(&inner, promotion_requests),
                 run_maintenance(&inner),
@@ -97,7 +99,7 @@ async fn poll_backlogs(inner: &Inner) {
             Ok(backlogs) => {
                 let options = &inner.options;
                 inner
-                    .fair_queues
+                    .rooms
                     .measure(inner, backlogs, *options.backlog.get(), options.scheduled_limit.get())
                     .await;
             }
@@ -125,6 +127,26 @@ async fn poll_due(inner: &Inner) {
             tracing::debug!(%error, "the search for due messages failed");
         }
         min_delay = DUE_POLL_INTERVAL.max(throttle_delay(started, inner.ports.clock.instant()));
+    }
+}
+
+/// Tells the schedulers of the messages that have become due, or that other nodes have written.
+async fn list_flows(inner: &Inner) {
+    let clock = &inner.ports.clock;
+    loop {
+        let started = clock.instant();
+        let listing = inner.schedulers.begin_listing();
+
+        match claim::queue_delays(inner, inner.default_deadline()).await {
+            Ok(delays) => {
+                let targets =
+                    delays.into_iter().map(|(target, _)| target).filter(|_| inner.flow_index.is_valid());
+                let due = listing.run(inner, targets.collect(), inner.loads.database_time(clock.now())).await;
+                inner.signals.notify_due(due, None);
+            }
+            Err(error) => tracing::debug!(%error, "the targets with due messages could not be read"),
+        }
+        inner.schedulers.await_listing(clock.instant().saturating_duration_since(started)).await;
     }
 }
 

@@ -1,10 +1,11 @@
 //! Writes the results of attempts, many in one statement. Each takes effect only while its claim is valid.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use hub_core::delivery::{SettleOutcome, Settlement};
+use hub_core::fairness::FlowCounts;
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::Status;
 use hub_core::port::StoreError;
@@ -16,6 +17,7 @@ use uuid::Uuid;
 
 use super::dispatch::{self, QueuedMessage};
 use super::error::PgError;
+use super::floors::QueuePosition;
 use super::inner::Inner;
 use super::load::Load;
 use super::outbox_port::DeadLetterNotice;
@@ -220,7 +222,7 @@ async fn settle_chunk(
         let query = |shard, charset| requeue_query(&waits, &[], shard, charset, now);
         let rows = write_results(inner, deadline, &mut indeterminate, query).await;
         let rows = rows.map_err(|error| partly(&written, error))?;
-        inner.floors.lower_to_rows(&rows)?;
+        on_requeued(inner, &rows)?;
         written.extend(rows);
     }
     if !extends.is_empty() {
@@ -255,10 +257,34 @@ pub(super) async fn on_ended(
         inner.loads.add(&row::service(row, "target")?, Load { depth: -1, bytes: -i64::from(bytes) });
     }
     inner.signals.notify_ended(&ids);
+    notify_limited(inner, rows)?;
     if has_ordering_key {
         promoter::promote(inner, deadline).await;
     }
     Ok(ids)
+}
+
+/// Takes the rows of [`REQUEUE`].
+fn on_requeued(inner: &Inner, rows: &[PgRow]) -> Result<(), PgError> {
+    for row in rows {
+        inner.record_waiting(QueuePosition::read(row)?, row::get(row, "is_due")?);
+    }
+    notify_limited(inner, rows)
+}
+
+/// Signals the limited targets of messages whose leases have ended: their tenants have room again.
+fn notify_limited(inner: &Inner, rows: &[PgRow]) -> Result<(), PgError> {
+    let mut targets =
+        rows.iter().map(|row| row::service(row, "target")).collect::<Result<BTreeSet<_>, _>>()?;
+    targets.retain(|target| {
+        let rules = inner.flow_rules(target);
+        rules.tenant_limit.is_some() && inner.schedulers.has_eligible(target, &rules, &FlowCounts::default())
+    });
+
+    if !targets.is_empty() {
+        inner.signals.notify_due(targets, None);
+    }
+    Ok(())
 }
 
 /// Tells the broker of the dead letters that consumers have made. Those of nodes pass through its own queue.
@@ -308,7 +334,7 @@ pub(super) async fn release(
         let now = inner.ports.clock.now();
         let query = |shard, charset| requeue_query(&settlements, chunk, shard, charset, now);
         let rows = execute_with_retry(inner, OPERATION, deadline, &mut false, query).await?;
-        inner.floors.lower_to_rows(&rows)?;
+        on_requeued(inner, &rows)?;
     }
     Ok(())
 }

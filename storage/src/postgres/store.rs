@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::control::ArchiveRow;
 use hub_core::delivery::Settlement;
-use hub_core::fairness::FlowSample;
+use hub_core::fairness::{FlowCounts, FlowSample, TenantKey};
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{
     Attempt, Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status,
@@ -26,10 +26,9 @@ use super::inner::Inner;
 use super::setup::PARTITION_RIGHTS_HINT;
 use super::{
     accept, archive, backlog, claim, commands, dead_letter_groups, dead_letter_retention, erasure, expedite,
-    held, list, markers, record, row, settle, sweep,
+    held, list, markers, planned_claim, record, row, settle, sweep,
 };
 use crate::queue_reader::QueueReader;
-use crate::rabbitmq::{OutboxStore, RowClaimRequest};
 
 /// The store and delivery queue of this node; cheap to clone. Accepting messages and signals require its
 /// [`Service`](super::Service) to run. Reads see only committed rows, so they need no read barrier.
@@ -69,6 +68,12 @@ impl Store {
     #[must_use]
     pub fn old_snapshot_holder(&self) -> Option<String> {
         self.inner.old_snapshot.lock().clone()
+    }
+
+    /// Whether the index exists without which tenants are not kept apart.
+    #[must_use]
+    pub fn has_flow_index(&self) -> bool {
+        self.inner.flow_index.is_valid()
     }
 
     /// Whether the server accepts writes. Asks over a connection for work, or if all of them are in use, over
@@ -291,6 +296,10 @@ impl MessageStore for Store {
         self.inner.count_due(target).await
     }
 
+    async fn count_leases(&self, target: &ServiceName) -> Result<FlowCounts, StoreError> {
+        planned_claim::read_leases(&self.inner, target).await.map_err(PgError::into_read_error)
+    }
+
     async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError> {
         let waiting = self.backlog(target).await?.waiting(self.scheduled(target).await?);
         self.inner.sample(target, waiting).await
@@ -354,14 +363,12 @@ impl DeliveryQueue for Store {
     async fn claim_untried(
         &self,
         target: &ServiceName,
+        paused_tenant: Option<TenantKey>,
         lease: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
-        let found =
-            claim::newest_untried(&self.inner, target, deadline).await.map_err(PgError::into_read_error)?;
-        let Some(id) = found else { return Ok(None) };
-        let request = RowClaimRequest { id, lease, max_bytes: u64::MAX };
-        Ok(self.claim_by_id(vec![request], u64::MAX, deadline).await?.pop())
+        let want = FreeSlots::new(target.clone(), 1, lease);
+        planned_claim::claim_untried(&self.inner, want, paused_tenant, deadline).await
     }
 
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError> {

@@ -35,6 +35,8 @@ pub(super) struct Shared {
     pub(super) signals: Signals,
     /// The targets with messages that the broker should have brought by now.
     pub(super) overdue: Mutex<HashSet<ServiceName>>,
+    /// The targets that this node has stopped consuming, because they bypass the broker for now.
+    pub(super) bypassing: Mutex<HashSet<ServiceName>>,
     /// Wakes the sweeper: there may be parked rows to publish.
     pub(super) refill: Notify,
     envelopes: mpsc::UnboundedSender<Envelope>,
@@ -158,6 +160,7 @@ impl Broker {
             buffers,
             signals: Signals::default(),
             overdue: Mutex::default(),
+            bypassing: Mutex::default(),
             refill: Notify::new(),
             envelopes,
             dead_letters,

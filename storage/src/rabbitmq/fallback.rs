@@ -40,9 +40,18 @@ pub(super) async fn watch(shared: &Shared, rows: &dyn OutboxStore) {
         let overdue = delays.iter().filter(|(_, delay)| *delay >= MAX_BROKER_DELAY);
         *shared.overdue.lock() = overdue.map(|(target, _)| target.clone()).collect();
         for (target, _) in &delays {
-            if shared.needs_fallback(target) && !shared.is_bypassed(target) {
+            if (shared.needs_fallback(target) || rows.bypasses_broker(target)) && !shared.is_bypassed(target)
+            {
                 shared.signals.notify_due(target);
             }
         }
+
+        // The next claim for these targets subscribes to their queues again.
+        let mut bypassing = std::mem::take(&mut *shared.bypassing.lock());
+        for target in bypassing.extract_if(|target| !rows.bypasses_broker(target)) {
+            shared.flow_control.mark_parked(&target);
+            shared.signals.notify_due(&target);
+        }
+        shared.bypassing.lock().extend(bypassing);
     }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
+use hub_core::fairness::TenantKey;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::port::{Claimed, DeliveryQueue, FreeSlots, QueueSignal, StoreError};
 use hub_core::time::Timestamp;
@@ -127,7 +128,9 @@ impl Queue {
         let claimed = self.store.claim(wants, deadline).await?;
         for one in &claimed {
             self.mark_claimed_in_store(one);
-            self.shared.metrics.fallback_claims.inc();
+            if !self.shared.bypassing.lock().contains(&one.message.target) {
+                self.shared.metrics.fallback_claims.inc();
+            }
         }
         Ok(claimed)
     }
@@ -150,7 +153,13 @@ impl DeliveryQueue for Queue {
 
     async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
         let shared = &self.shared;
-        let mut from_store = Vec::new();
+        let (mut from_store, wants): (Vec<_>, Vec<_>) =
+            wants.into_iter().partition(|want| self.rows.bypasses_broker(&want.target));
+        for FreeSlots { target, .. } in &from_store {
+            shared.buffers.unsubscribe(target);
+            shared.bypassing.lock().insert(target.clone());
+        }
+
         for want in wants.iter().filter(|want| shared.needs_fallback(&want.target)) {
             if shared.buffers.waiting(&want.target) == 0 {
                 from_store.push(want.clone());
@@ -178,10 +187,11 @@ impl DeliveryQueue for Queue {
     async fn claim_untried(
         &self,
         target: &ServiceName,
+        paused_tenant: Option<TenantKey>,
         lease: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
-        let claimed = self.store.claim_untried(target, lease, deadline).await?;
+        let claimed = self.store.claim_untried(target, paused_tenant, lease, deadline).await?;
         if let Some(one) = &claimed {
             self.mark_claimed_in_store(one);
         }

@@ -195,7 +195,7 @@ impl Sweeper {
     async fn republish_lost(&mut self, topology: &Topology, pending: PendingPublishes) -> Result<(), Error> {
         let shared = Arc::clone(&self.shared);
         let PendingPublishes { target, total, overdue } = &pending;
-        if !shared.flow_control.is_open() || shared.is_bypassed(target) {
+        if !shared.flow_control.is_open() || shared.is_bypassed(target) || self.rows.bypasses_broker(target) {
             return Ok(());
         }
         let Some(depth) = self.check_depth(topology, target).await? else { return Ok(()) };

@@ -247,7 +247,7 @@ async fn copy_script(connection: &mut SqliteConnection) -> Result<String, DbErro
 
     for (_, table, _) in schema.iter().filter(|(kind, ..)| kind == "table") {
         let filter = match table.as_str() {
-            "messages" | "compressed_contents" => "WHERE seq IN needed",
+            "messages" | "compressed_contents" | "message_flows" => "WHERE seq IN needed",
             "attempts" | "release_places" | "erasures" => {
                 "WHERE id IN (SELECT m.id FROM live.messages m NOT INDEXED WHERE m.seq IN needed)"
             }

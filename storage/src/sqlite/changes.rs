@@ -1,5 +1,6 @@
 //! Rows that have left the working set for the database, and the order in which they are written.
 
+use hub_core::fairness::FlowKey;
 use hub_core::id::MessageId;
 use hub_core::message::{Attempt, HoldKind};
 use sqlx::SqliteConnection;
@@ -9,13 +10,15 @@ use super::error::DbError;
 use super::table::deliveries::{self, DeliveryRow};
 use super::table::idempotency::{self, KeyRow, ScopedKey};
 use super::table::messages::{self, PendingInsert, RowUpdate};
-use super::table::{archive, attempts, audit, held, idempotency_log};
+use super::table::{archive, attempts, audit, held, idempotency_log, message_flows};
 
 /// The rows of one write.
 #[derive(Default)]
 pub(super) struct ChangeSet {
     pub(super) inserts: Vec<PendingInsert>,
     pub(super) updates: Vec<RowUpdate>,
+    /// The flows of new held messages and dead letters, each with the `seq` of its message.
+    pub(super) flows: Vec<(i64, FlowKey)>,
     pub(super) open: Vec<DeliveryRow>,
     /// Messages whose delivery row is deleted.
     pub(super) closed: Vec<MessageId>,
@@ -42,6 +45,7 @@ impl ChangeSet {
 
         messages::insert(connection, &self.inserts).await?;
         messages::update(connection, &self.updates).await?;
+        message_flows::upsert(connection, &self.flows).await?;
         deliveries::delete(connection, &self.closed).await?;
         deliveries::upsert(connection, &self.open).await?;
         attempts::upsert(connection, &self.attempts).await?;

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use hub_core::fairness::FlowKey;
 use hub_core::id::MessageId;
 use hub_core::message::{Extras, Priority};
 use hub_core::time::Timestamp;
@@ -99,4 +100,8 @@ pub(super) fn first_id_at(time: Timestamp) -> Vec<u8> {
     let mut id = millis.to_be_bytes().into_iter().skip(2).collect::<Vec<u8>>();
     id.resize(16, 0);
     id
+}
+
+pub(super) fn flow(row: &SqliteRow, name: &'static str) -> Result<FlowKey, DbError> {
+    get(row, name).map(FlowKey::from_stored)
 }

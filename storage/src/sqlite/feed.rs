@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 use hub_core::delivery::{Claim, LEASE_GRACE_PERIOD};
+use hub_core::fairness::FlowKey;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
 use hub_core::port::{BacklogLimits, Claimed, DeliverySlots, QueueSignal, Stamper, StoreListener, Submitted};
@@ -13,10 +14,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use super::apply::{Effects, Grant};
+use super::apply::{Effects, Grant, GrantDetails};
 use super::command::{Command, Insert, Item};
+use super::flows::Flows;
 use crate::ScheduledLimit;
-use crate::fair_queues::FairQueues;
+use crate::backlog_rooms::BacklogRooms;
 use crate::freeze::FreezeDetector;
 
 /// The link between the stamper (before an entry is proposed), the state machine (when it is applied) and the
@@ -25,7 +27,8 @@ pub struct Feed {
     node: NodeId,
     slots: Arc<dyn DeliverySlots>,
     state: Mutex<State>,
-    pub(super) fair_queues: FairQueues,
+    pub(super) rooms: BacklogRooms,
+    pub(super) flows: Flows,
     scheduled_limit: OnceLock<ScheduledLimit>,
     signal_ready: Notify,
     unused_ready: Notify,
@@ -51,8 +54,7 @@ struct ClaimRequest {
     granted: Vec<Claim>,
     /// Their messages.
     messages: HashMap<MessageId, Message>,
-    /// The errors of their previous attempts.
-    last_errors: HashMap<MessageId, Arc<str>>,
+    details: HashMap<MessageId, GrantDetails>,
     applied: bool,
     /// Whether the caller has stopped waiting for the answer.
     abandoned: bool,
@@ -75,11 +77,11 @@ impl PendingClaim<'_> {
             .unwrap_or_default()
     }
 
-    /// The errors of the previous attempts, for messages that have one.
-    pub(super) fn last_errors(&self) -> HashMap<MessageId, Arc<str>> {
+    /// What their delivery rows add to them.
+    pub(super) fn details(&self) -> HashMap<MessageId, GrantDetails> {
         let mut state = self.feed.state.lock();
         let pending = state.claim_requests.get_mut(&self.request);
-        pending.map(|pending| std::mem::take(&mut pending.last_errors)).unwrap_or_default()
+        pending.map(|pending| std::mem::take(&mut pending.details)).unwrap_or_default()
     }
 
     /// Records that the claims are in use, or that there certainly are none.
@@ -120,12 +122,12 @@ impl Feed {
     /// Creates the feed of `node`; `slots` decide which messages may start immediately.
     #[must_use]
     pub fn new(node: NodeId, slots: Arc<dyn DeliverySlots>) -> Arc<Self> {
-        let (state, fair_queues) = Default::default();
         Arc::new(Self {
             node,
+            flows: Flows::new(Arc::clone(&slots)),
             slots,
-            state,
-            fair_queues,
+            state: Mutex::default(),
+            rooms: BacklogRooms::default(),
             scheduled_limit: OnceLock::new(),
             signal_ready: Notify::new(),
             unused_ready: Notify::new(),
@@ -154,7 +156,8 @@ impl Feed {
     }
 
     /// Publishes the effects of a batch. Call this once the batch is applied.
-    pub(super) fn publish(&self, effects: Effects) {
+    pub(super) fn publish(&self, mut effects: Effects) {
+        self.flows.on_applied(effects.flows, effects.leases, &mut effects.due);
         if let Some(listener) = self.listener.get() {
             effects.due.iter().for_each(|target| listener.on_due(target));
             listener.on_ended(&effects.ended);
@@ -189,6 +192,13 @@ impl Feed {
         self.unused_ready.notify_one();
     }
 
+    /// Signals targets whose due messages a listing has found.
+    pub(super) fn notify_due(&self, targets: Vec<ServiceName>) {
+        if !targets.is_empty() {
+            self.publish(Effects { due: targets.into_iter().collect(), ..Effects::default() });
+        }
+    }
+
     /// Records that this node now leads in `term` and is up to date.
     pub(super) fn leadership_started(&self, term: u64) {
         if self.state.lock().leading.is_some_and(|previous| previous != term) {
@@ -220,6 +230,7 @@ impl Feed {
         state.due.clear();
         state.next_due = None;
         drop(state);
+        self.flows.schedulers.cancel_plans();
         self.release_slots(free);
         self.signal_ready.notify_one();
         self.unused_ready.notify_one();
@@ -292,13 +303,18 @@ impl Feed {
         }
     }
 
-    /// Gives their own limits to the messages that have other room than the backlog's.
-    fn stamp_limits(&self, now: Timestamp, insert: &mut Insert) {
+    /// Gives each message its flow, and its own limits if it has other room than the backlog's.
+    fn stamp_flows(&self, now: Timestamp, insert: &mut Insert) {
         let scheduled_limit = self.scheduled_limit.get().and_then(ScheduledLimit::get);
         let shared = insert.limits;
+        let may_log_flows = self.slots.may_log_flows();
 
         for item in &mut insert.items {
-            let own = self.fair_queues.admit(&item.message, shared, scheduled_limit, now);
+            let flow = FlowKey::from(&item.message);
+            item.flow = if may_log_flows { flow } else { FlowKey::UNKNOWN };
+
+            let own = self.rooms.admit(&item.message, flow, shared, scheduled_limit, now);
+            let own = self.flows.schedulers.limits_for(&item.message.target, item.flow, own, now);
             item.limits = (own != shared && shared != BacklogLimits::NONE).then_some(own);
         }
     }
@@ -329,12 +345,13 @@ impl Feed {
         }
 
         // Only the state machine knows whether a message is the head of its key.
-        let lease =
-            message.ordering_key.is_none().then(|| self.slots.try_reserve(&message.target, message.bytes()));
-        let Some(lease) = lease.flatten() else {
-            item.virtual_time = self.fair_queues.virtual_time(message, message.due_at());
+        if message.ordering_key.is_some()
+            || !self.flows.schedulers.may_start_at_once(&message.target, item.flow, now)
+        {
             return;
-        };
+        }
+        let Some(lease) = self.slots.try_reserve(&message.target, message.bytes()) else { return };
+
         let reservation = Reservation { term, target: message.target.clone(), holds_slot: true };
         self.state.lock().reserved.insert(message.id, reservation);
         item.claim = Some(Claim {
@@ -375,10 +392,10 @@ impl State {
     }
 
     /// Handles an applied request for claims of this node. An unknown one was made by an earlier process.
-    fn on_granted(&mut self, Grant { request, claims, messages, last_errors }: Grant) {
+    fn on_granted(&mut self, Grant { request, claims, messages, details }: Grant) {
         let Some(pending) = self.claim_requests.get_mut(&request) else { return };
         (pending.applied, pending.granted, pending.messages) = (true, claims, messages);
-        pending.last_errors = last_errors;
+        pending.details = details;
         if pending.abandoned {
             let claims = std::mem::take(&mut pending.granted);
             self.claim_requests.remove(&request);
@@ -427,7 +444,8 @@ fn earlier(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp
     }
 }
 
-/// Stamps inserts on the leader: a claim for messages that get a free slot, or else their virtual time.
+/// Stamps on the leader: the flow of each new message, a claim for those that get a free slot, and the plans of
+/// claims.
 impl Stamper<Command> for Feed {
     /// Nobody could extend a lease while there was no leader, or a frozen one.
     fn first_command(&self, term: u64) -> Option<Submitted<Command>> {
@@ -445,8 +463,9 @@ impl Stamper<Command> for Feed {
 
     fn stamp(&self, term: u64, now: Timestamp, proposals: &mut [Submitted<Command>]) {
         for proposal in proposals {
+            self.flows.stamp(proposal);
             if let Command::Insert(insert) = &mut proposal.command {
-                self.stamp_limits(now, insert);
+                self.stamp_flows(now, insert);
                 for item in &mut insert.items {
                     self.stamp_one(term, now, item);
                 }
@@ -457,6 +476,7 @@ impl Stamper<Command> for Feed {
     fn abandoned(&self, proposals: &[Submitted<Command>]) {
         let mut free = Vec::new();
         for proposal in proposals {
+            self.flows.abandon(proposal);
             match &proposal.command {
                 Command::Insert(insert) => {
                     for claim in insert.items.iter().filter_map(|item| item.claim.as_ref()) {

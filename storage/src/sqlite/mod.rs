@@ -19,6 +19,7 @@ mod database;
 mod error;
 mod export;
 mod feed;
+mod flows;
 mod folder;
 mod idempotency;
 mod machine;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use futures::TryStreamExt;
+use hub_core::fairness::FlowKey;
 use hub_core::id::MessageId;
 use hub_core::message::Status;
 use hub_core::port::AppliedMark;
@@ -293,6 +294,8 @@ fn read(row: &SqliteRow, clock: Timestamp) -> Result<DeliveryRow, DbError> {
         error: Some(REBUILT_ERROR.into()),
         bytes: column::unsigned(row, "bytes")?,
         position: None,
+        // Nothing here shows whether the cluster may write flows yet.
+        flow: FlowKey::UNKNOWN,
     };
     // The true place of a released or replayed message is later, but only the damaged row had it.
     if let Some(key) = column::optional_text(row, "ordering_key")? {

@@ -300,12 +300,7 @@ async fn one_claim_ends_a_limited_number_of_expired_messages() {
     let mut depths = Vec::new();
     for index in OLD + 2..OLD + 5 {
         let want = FreeSlots::new(target.clone(), 1, Duration::from_secs(20));
-        let command = Command::Claim(ClaimDue {
-            owner: NodeId(1),
-            term: 1,
-            free_slots: vec![want],
-            aging_interval: Duration::ZERO,
-        });
+        let command = Command::Claim(ClaimDue::new(NodeId(1), 1, vec![want], Duration::ZERO));
         let commands = vec![Submitted { request: RequestId(Uuid::from_u128(9)), command }];
         let now = Timestamp::from_millis(NOW + 1);
         let replies = machine.apply(vec![Entry { index, term: 1, now, commands }], mark(index)).await;

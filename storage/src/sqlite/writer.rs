@@ -15,6 +15,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hub_core::codec::Command as _;
+use hub_core::fairness::FlowCounts;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Message, Record, Summary};
 use hub_core::port::{AppliedMark, Backlog, BacklogSize, Checkpoint, Entry};
@@ -109,6 +110,7 @@ impl Writer {
         let mut connection = database::open_writer(path).await?;
         let (mark, mut machine) = table::machine::read_state(&mut connection).await?;
         recount(&mut connection, &mut machine).await?;
+        machine.leases = table::deliveries::count_leases(&mut connection).await?;
         let idempotency = IdempotencyIndex::load(&mut connection).await?;
         let vacuum = Vacuum::new(free_bytes);
         vacuum.measure(&mut connection).await?;
@@ -188,6 +190,11 @@ impl Writer {
     /// Whether any message for the target is waiting without a claim.
     pub(super) async fn has_waiting(&self, target: &ServiceName) -> bool {
         self.state.lock().await.machine.has_waiting(target)
+    }
+
+    /// The claimed messages of each flow of a target.
+    pub(super) async fn leases(&self, target: &ServiceName) -> FlowCounts {
+        self.state.lock().await.machine.leases.get(target).cloned().unwrap_or_default()
     }
 
     /// The target of each of these messages that has an ordering key, if other messages wait for that target.
@@ -581,6 +588,7 @@ impl PausedWriter {
         let mut connection = database::open_writer(path).await?;
         (state.mark, state.machine) = table::machine::read_state(&mut connection).await?;
         recount(&mut connection, &mut state.machine).await?;
+        state.machine.leases = table::deliveries::count_leases(&mut connection).await?;
         state.idempotency = IdempotencyIndex::load(&mut connection).await?;
         session.vacuum.measure(&mut connection).await?;
         Ok(std::mem::replace(session.sql(), connection))

@@ -47,7 +47,7 @@ pub(super) async fn many_do_not_hold_up_few(harness: &Harness) -> CaseResult {
     Ok(())
 }
 
-fn of_tenant(harness: &Harness, number: u64, tenant: &str) -> Result<NewMessage, Failure> {
+pub(super) fn of_tenant(harness: &Harness, number: u64, tenant: &str) -> Result<NewMessage, Failure> {
     let mut message = harness.message(number, "shop", "target")?;
     message.extras_mut().tenant = Some(tenant.into());
     Ok(message)

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hub_core::delivery::{Ack, AttemptOutcome, Claim, SettleOutcome, Settlement};
+use hub_core::fairness::FlowRules;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Attempt, NewMessage, Priority, Record, Status};
 use hub_core::port::{
@@ -144,12 +145,18 @@ pub fn plain_message(id: MessageId, sender: ServiceName, target: ServiceName, no
 #[derive(Debug, Default)]
 pub struct TestSlots {
     free: Mutex<BTreeMap<ServiceName, u32>>,
+    rules: Mutex<FlowRules>,
 }
 
 impl TestSlots {
     /// Adds free slots for a target.
     pub fn grant(&self, target: &ServiceName, count: u32) {
         *self.free.lock().entry(target.clone()).or_default() += count;
+    }
+
+    /// Restricts the tenants of all targets.
+    pub fn set_flow_rules(&self, rules: FlowRules) {
+        *self.rules.lock() = rules;
     }
 
     /// The number of free slots.
@@ -169,6 +176,10 @@ impl DeliverySlots for TestSlots {
 
     fn release(&self, target: &ServiceName) {
         self.grant(target, 1);
+    }
+
+    fn flow_rules(&self, _target: &ServiceName) -> FlowRules {
+        self.rules.lock().clone()
     }
 }
 

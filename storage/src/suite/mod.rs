@@ -16,6 +16,7 @@ mod every_field;
 mod expedite;
 mod fairness;
 mod fixtures;
+mod flows;
 mod held;
 mod leases;
 mod list;
@@ -224,6 +225,12 @@ pub fn cases() -> Vec<Case> {
         fairness::small_tenants_pass_a_flood_that_has_become_due_at_once,
         fairness::scheduled_messages_have_their_own_limit_and_are_not_due,
         fairness::lists_filter_by_tenant,
+        flows::the_tenant_with_the_fewest_leases_gets_the_next_message,
+        flows::claims_keep_tenants_to_their_limit,
+        flows::takes_keep_tenants_to_their_limit,
+        flows::a_message_keeps_its_tenant_however_it_becomes_due,
+        flows::a_paused_tenant_gets_only_trials,
+        flows::probes_take_the_flows_in_turn,
         operator::cancels_what_waits,
         operator::cancels_untried_only_before_the_first_claim,
         operator::cancels_with_doubt,

@@ -108,7 +108,7 @@ pub(super) async fn a_message_behind_has_no_due_time_anywhere(harness: &Harness)
     let (_, next) = harness.queue.due().await?;
     ensure!(next <= claim.map(|claim| claim.lease_end), "the next due time is {next:?}");
     ensure_eq!(
-        harness.queue.claim_untried(&service(TARGET)?, SECOND, harness.deadline()).await?,
+        harness.queue.claim_untried(&service(TARGET)?, None, SECOND, harness.deadline()).await?,
         None,
         "a probe"
     );

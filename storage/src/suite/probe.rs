@@ -12,7 +12,7 @@ use super::{CaseResult, Failure, Harness, ensure, ensure_eq};
 
 impl Harness {
     async fn claim_untried(&self, target: &str) -> Result<Option<Claimed>, Failure> {
-        Ok(self.queue.claim_untried(&service(target)?, LEASE, self.deadline()).await?)
+        Ok(self.queue.claim_untried(&service(target)?, None, LEASE, self.deadline()).await?)
     }
 
     async fn untried_id(&self, target: &str) -> Result<Option<MessageId>, Failure> {

@@ -10,6 +10,7 @@ use hub_core::audit::Record;
 use hub_core::codec::{Command as _, Decoded, Envelope, Reply as _};
 use hub_core::control::ArchiveRow;
 use hub_core::delivery::{Ack, AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
+use hub_core::fairness::{FlowKey, Plan, Share};
 use hub_core::id::{MessageId, NodeId, RequestId};
 use hub_core::message::{
     Attempt, Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority, Status,
@@ -208,9 +209,9 @@ fn commands() -> Vec<(&'static str, Command)> {
     let insert = Insert::new(items, true, limits);
     let want = FreeSlots::new("world".parse().unwrap(), 50, Duration::from_secs(20));
     let take = Take { target: want.target.clone(), count: 100, max_bytes: 16 << 20, lease: want.lease };
-    let claim_one = ClaimOne { owner: NodeId(300), term: 7, message: id(1), lease: want.lease };
-    let claim =
-        ClaimDue { owner: NodeId(300), term: 7, free_slots: vec![want], aging_interval: Duration::ZERO };
+    let claim_one =
+        ClaimOne { owner: NodeId(300), term: 7, message: id(1), lease: want.lease, tenant_limit: None };
+    let claim = ClaimDue::new(NodeId(300), 7, vec![want], Duration::ZERO);
     let mut limited = ClaimDue { aging_interval: Duration::from_secs(600), ..claim.clone() };
     limited.free_slots[0].max_bytes = 4 << 20;
     let sweep = Sweep {
@@ -228,7 +229,7 @@ fn commands() -> Vec<(&'static str, Command)> {
     ];
     let ended =
         ArchiveEntry { id: TransactionId(id(3).0), ended_at: at(8), record: [1, 0, 255, 7][..].into() };
-    vec![
+    let mut all = vec![
         ("insert", Command::Insert(first)),
         ("insert_v2", Command::Insert(insert)),
         ("cancel", Command::Cancel(id(1))),
@@ -288,10 +289,43 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("claim_one", Command::ClaimOne(claim_one)),
         ("insert_v5", Command::Insert(with_key_and_extras())),
         ("settle_v2", Command::Settle(settlements_v2())),
-        ("take", Command::Take { take, aging_interval: Duration::from_secs(600) }),
+        ("take", Command::Take { take, aging_interval: Duration::from_secs(600), plan: None }),
         ("ack", Command::Ack(vec![Ack { reply: Some("[1]".into()), ..Ack::new(id(1)) }, Ack::new(id(2))])),
         ("drop_dead_letters", Command::DropDeadLetters(vec![id(1), id(2)])),
         ("forget_audits", Command::PruneAudit(PruneAudit { before: at(9), limit: 1_000 })),
+    ];
+    all.extend(commands_with_flows());
+    all
+}
+
+fn commands_with_flows() -> [(&'static str, Command); 5] {
+    let flow = FlowKey::from_stored(0x66a7_ae76_c7af_4e81);
+    let mut insert = with_compressed_content();
+    insert.extra_headroom = false;
+    insert.items[0].flow = flow;
+    insert.items[0].claim = Some(claim(1));
+    insert.items[1].virtual_time = None;
+
+    let share = |flow, count| Share { priority: Priority::new(9).unwrap(), flow, count };
+    let plan = Plan {
+        shares: vec![share(flow, 3), share(FlowKey::UNKNOWN, 1)],
+        tenant_limit: Some(4),
+        fills: false,
+    };
+    let want = FreeSlots::new("world".parse().unwrap(), 50, Duration::from_secs(20));
+    let take = Take { target: want.target.clone(), count: 100, max_bytes: 16 << 20, lease: want.lease };
+    let one =
+        ClaimOne { owner: NodeId(300), term: 7, message: id(1), lease: want.lease, tenant_limit: Some(4) };
+    let aging_interval = Duration::from_secs(600);
+    let mut claim = ClaimDue::new(NodeId(300), 7, vec![want], aging_interval);
+    claim.plans.insert(take.target.clone(), plan.clone());
+
+    [
+        ("insert_v8", Command::Insert(insert)),
+        ("claim_v4", Command::Claim(claim.clone())),
+        ("claim_next_v3", Command::ClaimNext(claim)),
+        ("take_v2", Command::Take { take, aging_interval, plan: Some(Plan { fills: true, ..plan }) }),
+        ("claim_one_v2", Command::ClaimOne(one)),
     ]
 }
 
@@ -371,6 +405,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
 fn golden(name: &str) -> Bytes {
     // Each is in the folder of the version that added it.
     let release = match name {
+        "claim_next_v3" | "claim_one_v2" | "claim_v4" | "insert_v8" | "take_v2" => "0.6.0",
         "claim_next_v2" | "claim_v3" | "insert_v6" | "insert_v7" | "inserted_scheduled_full" => "0.5.0",
         "claim_next" | "set_key_retention" | "trim_history" => "0.4.0",
         "ack"

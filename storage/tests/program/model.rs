@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::delivery::{AttemptOutcome, SettleOutcome};
-use hub_core::fairness::FRONT_OF_QUEUE;
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{Fingerprint, Record, Summary};
 use hub_core::port::{AppliedMark, Clock, Entry, Stamper, StateMachine, Submitted};
@@ -50,7 +49,7 @@ fn assign_virtual_times(command: &mut Command, now: Timestamp) {
         let number = item.message.id.0.as_u128() % 4;
         item.virtual_time = (number > 1).then(|| now.minus(Duration::from_secs(number as u64)));
         if number % 2 == 1 && item.message.ordering_key.is_some() {
-            item.virtual_time = Some(FRONT_OF_QUEUE);
+            item.virtual_time = Some(Timestamp::EPOCH);
         }
     }
 }

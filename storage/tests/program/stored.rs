@@ -286,12 +286,7 @@ async fn check_database(folder: &Path) {
         Command::Insert(Insert::new(vec![Item::from(reused)], false, BacklogLimits::NONE)),
         Command::Replay(id(5)),
         settle(2, SettleOutcome::Delivered, AttemptOutcome::Delivered),
-        Command::Claim(ClaimDue {
-            owner: NodeId(300),
-            term: 8,
-            free_slots: vec![want],
-            aging_interval: Duration::ZERO,
-        }),
+        Command::Claim(ClaimDue::new(NodeId(300), 8, vec![want], Duration::ZERO)),
     ];
     let request = RequestId(Uuid::from_u128(1 << 64));
     let commands = next.into_iter().map(|command| Submitted { request, command }).collect();

@@ -13,6 +13,7 @@ use hub_core::error::code;
 use hub_core::id::{MessageId, NodeId};
 use hub_core::job::Action;
 use hub_core::message::{HoldKind, Record, Status};
+use hub_core::port::StoreError;
 use hub_core::port::{CancelOutcome, Consistency, is_cacheable};
 use hub_core::time::Timestamp;
 use hub_types::command;
@@ -31,6 +32,7 @@ use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::ejected_instances;
 use crate::v1::control::ChangeRequest;
+use crate::v1::held_back_tenants::HeldBackTenants;
 use crate::v1::limited_by::LimitedBy;
 use crate::v1::target_reason::load_failed_attempts;
 
@@ -197,6 +199,11 @@ pub(super) async fn explain_wait(
     let now = hub.clock.now();
     let held_by = if record.status == Status::Held { held_by(hub, record, &state).await? } else { None };
     let mut waiting_for = waiting_for(record, held_by.as_ref(), planned, held_back_by, &state, now);
+    if waiting_for.as_ref().is_some_and(|wait| matches!(&*wait.reason, "turn" | "consumer"))
+        && let Some(wait) = tenant_wait(hub, record, &state).await.map_err(read_problem)?
+    {
+        waiting_for = Some(wait);
+    }
     if let Some(wait) = waiting_for.as_mut().filter(|wait| wait.reason == "turn")
         && let Some(limit) = limited_by(hub, record, &state).await
     {
@@ -300,6 +307,24 @@ async fn limited_by(hub: &Hub, record: &Record, state: &control::State) -> Optio
         hub.stats.bottleneck(target)
     };
     Some(LimitedBy::new(bottleneck?, state.services.get(target)?))
+}
+
+/// What a due message waits for if its tenant is paused or at its limit.
+async fn tenant_wait(
+    hub: &Hub,
+    record: &Record,
+    state: &control::State,
+) -> Result<Option<WaitingFor>, StoreError> {
+    let message = &record.message;
+    let Some((tenant, service)) = message.tenant().zip(state.services.get(&message.target)) else {
+        return Ok(None);
+    };
+
+    // Most messages are delivered before it is worth asking the other nodes.
+    let stats =
+        if service.is_pushed() && is_overdue(hub, record) { Some(hub.cached_stats().await) } else { None };
+    let paused = stats.as_ref().map_or(&[][..], |stats| stats.paused_tenants(&service.name));
+    Ok(HeldBackTenants::read(hub, service, paused).await?.explain(tenant))
 }
 
 /// Caches a final message, since clients often ask for it again. It is not cached for longer than the store

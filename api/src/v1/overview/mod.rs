@@ -7,6 +7,7 @@ mod findings;
 mod refusals;
 mod sagas;
 mod shared_limits;
+mod tenants;
 mod undecided;
 mod unknown_transactions;
 
@@ -134,6 +135,8 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
         now: hub.clock.now(),
     });
     find_gone_culprits(&hub, &mut findings).await;
+    tenants::add_findings(&hub, &caller, (&control.state, &current), &backlogs, &mut findings).await;
+    findings.extend(tenants::unfinished_upgrade(&cluster, &findings));
     findings.extend(failures::retry_findings(&hub, &caller, &backlogs, &findings).await);
     findings.extend(blocked_key_findings(&hub, &backlogs).await);
     if messages.is_some() {

@@ -115,7 +115,7 @@ pub(super) async fn list(
 }
 
 /// The service, if the caller may see its messages. Ordering keys and tenants are a part of those.
-pub(super) fn readable_target(hub: &Hub, caller: &Caller, name: &str) -> Result<ServiceName, Problem> {
+pub(crate) fn readable_target(hub: &Hub, caller: &Caller, name: &str) -> Result<ServiceName, Problem> {
     caller.reach(&[Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin])?;
     let name = service_name(name)?;
     let reads_own = caller.0.has_scope(Scope::MessagesRead) && caller.0.is_target(&name, hub.clock.now());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use hub_core::error::code;
+use hub_types::message::WaitingFor;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -13,6 +14,7 @@ use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
+use crate::v1::held_back_tenants::HeldBackTenants;
 
 const MAX_FLOWS: usize = 10;
 
@@ -35,11 +37,14 @@ pub(super) struct WaitingFlow {
     tenant: Option<String>,
     /// How many are open, and neither being delivered nor scheduled for later.
     waiting: u64,
+    /// Set while its tenant is paused, or at its limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting_for: Option<WaitingFor>,
 }
 
 /// List the largest flows
 ///
-/// Shows which senders and tenants have filled a service's backlog.
+/// Shows which senders and tenants have filled a service's backlog, and which of them are paused or limited.
 #[utoipa::path(
     get,
     path = "/api/v1/services/{name}/flows",
@@ -63,10 +68,22 @@ pub(super) async fn list(
         return Err(Problem::new(code::NO_SERVICE, format!("no service {name} is registered")));
     }
 
+    let (state, stats) = (hub.view.current(), hub.cached_stats().await);
+    let held_back = match state.services.get(&name) {
+        Some(service) => Some(
+            HeldBackTenants::read(&hub, service, stats.paused_tenants(&name)).await.map_err(read_problem)?,
+        ),
+        None => None,
+    };
+
     let items = sample.largest_flows().into_iter().take(MAX_FLOWS).map(|(flow, waiting)| WaitingFlow {
         sender_service: flow.sender.to_string(),
         tenant: flow.tenant.as_deref().map(String::from),
         waiting,
+        waiting_for: held_back
+            .as_ref()
+            .zip(flow.tenant.as_deref())
+            .and_then(|(all, tenant)| all.explain(tenant)),
     });
     Ok(Json(WaitingFlowList { items: items.collect(), estimated: !sample.is_complete }))
 }

@@ -22,6 +22,7 @@ mod watch;
 
 use std::sync::Arc;
 
+pub(super) use self::blocked_keys::readable_target;
 pub(super) use health_view::service_status;
 pub use health_view::{
     HealthSummary, HealthSummaryPage, InstanceCheck, InstanceHealth, InstanceRest, ServiceHealth,

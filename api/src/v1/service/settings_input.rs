@@ -62,8 +62,8 @@ fn delivery(reader: &mut Reader<'_, '_, '_>, base: Option<&DeliveryInput>) -> De
     let mode = mode(reader);
     reject_unsupported(reader, &["exchange", "routing_key"]);
 
-    // In a patch, 0 lifts the rate that another owner has set.
-    let min_rate = if base.is_some() { 0 } else { 1 };
+    // In a patch, 0 lifts the limit that another owner has set.
+    let min_limit = u16::from(base.is_none());
 
     DeliveryInput {
         mode,
@@ -75,7 +75,8 @@ fn delivery(reader: &mut Reader<'_, '_, '_>, base: Option<&DeliveryInput>) -> De
         max_concurrency: reader.number("max_concurrency", 1, DeliverySettings::MAX_CONCURRENCY),
         headers: headers(reader, base.map(|base| &base.headers)),
         max_age_s: reader.number("max_age_s", 1, 31_536_000),
-        rate_per_second: reader.number("rate_per_second", min_rate, DeliverySettings::MAX_PER_SECOND),
+        rate_per_second: reader.number("rate_per_second", min_limit.into(), DeliverySettings::MAX_PER_SECOND),
+        tenant_concurrency: reader.number("tenant_concurrency", min_limit, DeliverySettings::MAX_CONCURRENCY),
     }
 }
 

@@ -55,6 +55,7 @@ pub(super) fn service_view(service: &Service, state: &control::State, caller: &P
             headers: headers::to_view(&delivery.headers, shows_values),
             max_age_s: delivery.max_age_s,
             rate_per_second: delivery.rate_per_second,
+            tenant_concurrency: delivery.tenant_concurrency,
             idempotency_key: delivery.idempotency_key.as_str().into(),
             body: delivery.body.as_str().into(),
             ordering: delivery.ordering.as_str().into(),

@@ -10,4 +10,5 @@ mod outage;
 mod partition;
 mod propagation;
 mod quorum;
+mod tenants;
 mod view;

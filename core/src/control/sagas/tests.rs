@@ -135,7 +135,7 @@ fn the_action_of_an_aborted_saga_gets_no_further_attempt() {
         .unwrap();
     let claim =
         Claim { message: action.id, owner: NodeId(1), term: 1, attempt: 2, lease_end: Timestamp::MAX };
-    let claimed = Claimed { claim, message: action.to_message(), retry_count: 1, last_error: None };
+    let claimed = Claimed { retry_count: 1, ..Claimed::new(claim, action.to_message()) };
     assert!(machine.state.settlement_if_withheld(&claimed).is_none());
 
     apply_checked(machine, Command::Saga(SagaCommand::Abort { id: id(1) }));

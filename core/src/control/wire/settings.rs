@@ -91,6 +91,8 @@ pub(super) struct SettingsV1 {
     metadata: Option<String>,
     #[prost(message, optional, tag = "37")]
     tags: Option<TextList>,
+    #[prost(uint32, optional, tag = "38")]
+    tenant_concurrency: Option<u32>,
 }
 
 impl From<&ServiceSettings> for SettingsV1 {
@@ -116,6 +118,7 @@ impl From<&ServiceSettings> for SettingsV1 {
             headers: delivery.headers.map(Into::into),
             max_age_s: delivery.max_age_s,
             rate_per_second: delivery.rate_per_second,
+            tenant_concurrency: delivery.tenant_concurrency.map(u32::from),
             idempotency_key: delivery.idempotency_key.map(|word| word.as_str().into()),
             body: delivery.body.map(|word| word.as_str().into()),
             ordering: delivery.ordering.map(|word| word.as_str().into()),
@@ -163,6 +166,7 @@ impl TryFrom<SettingsV1> for ServiceSettings {
                 headers: stored.headers.map(Into::into),
                 max_age_s: stored.max_age_s,
                 rate_per_second: stored.rate_per_second,
+                tenant_concurrency: stored.tenant_concurrency.map(narrow).transpose()?,
                 idempotency_key: stored.idempotency_key.map(parse).transpose()?,
                 body: stored.body.map(parse).transpose()?,
                 ordering: stored.ordering.map(parse).transpose()?,

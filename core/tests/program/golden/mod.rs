@@ -78,6 +78,7 @@ fn registration() -> Registration {
             body: BodyFormat::Envelope,
             ordering: KeyOrdering::SkipDeadLetters,
             mode: hub_core::registry::DeliveryMode::Push,
+            tenant_concurrency: None,
         },
         retry: RetryPolicy {
             base_ms: 5,

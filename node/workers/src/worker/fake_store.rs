@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::control::ArchiveRow;
-use hub_core::fairness::FlowSample;
+use hub_core::fairness::{FlowCounts, FlowSample};
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
@@ -199,6 +199,10 @@ impl MessageStore for FakeStore {
 
     fn scheduled_limit(&self) -> Option<BacklogSize> {
         None
+    }
+
+    async fn count_leases(&self, _: &ServiceName) -> Result<FlowCounts, StoreError> {
+        Ok(FlowCounts::default())
     }
 
     async fn count_due(&self, _: &ServiceName) -> Result<u64, StoreError> {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use hub_core::fairness::FlowKey;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Fingerprint, NewMessage, Status};
 use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, BacklogBound, StoreError};
@@ -44,6 +45,7 @@ pub(super) struct PendingRow {
     /// Index of the unit, and the position in it.
     position: (usize, usize),
     pub(super) message: NewMessage,
+    pub(super) flow: FlowKey,
     pub(super) mode: AcceptMode,
     /// Whether it is written as a dead letter, because its backlog is full.
     pub(super) is_dead_letter: bool,
@@ -51,8 +53,6 @@ pub(super) struct PendingRow {
     pub(super) lease: Option<Duration>,
     /// How long the sweeper leaves publishing to this node.
     pub(super) publish_grace: Option<Duration>,
-    /// When it counts as due by the database's clock, if it goes before others.
-    pub(super) virtual_time: Option<Timestamp>,
     pub(super) outcome: Option<RowOutcome>,
 }
 
@@ -124,12 +124,12 @@ impl Batch {
                     }
                     rows.push(PendingRow {
                         position,
+                        flow: FlowKey::from(&message),
                         message,
                         mode: unit.mode,
                         is_dead_letter: false,
                         lease: None,
                         publish_grace: None,
-                        virtual_time: None,
                         outcome: None,
                     });
                 }

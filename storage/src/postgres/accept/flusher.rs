@@ -54,7 +54,7 @@ async fn flush(inner: &Inner, units: Vec<WriteUnit>) {
     if written.is_err() || refused {
         abandon(inner, &mut batch, started, unknown);
     } else {
-        lower_floors(inner, &batch, started);
+        record_waiting(inner, &batch, started);
         dispatch_committed(inner, &mut batch, started);
         publish_dead_letters(inner, &batch);
     }
@@ -77,12 +77,15 @@ async fn enforce_backlog_limits(inner: &Inner, batch: &mut Batch, deadline: Inst
     let limits = &*inner.options.backlog.get();
     let scheduled_limit = inner.options.scheduled_limit.get();
     let now = inner.ports.clock.now();
+    let database_now = inner.loads.database_time(now);
 
     let mut open = Vec::new();
     let mut arrivals: HashMap<&ServiceName, Arrivals> = HashMap::new();
     for (at, row) in batch.rows.iter().enumerate().filter(|(_, row)| row.outcome.is_none()) {
         let message = &row.message;
-        let own = inner.fair_queues.admit(message, *limits, scheduled_limit, now);
+        let own = inner.rooms.admit(message, row.flow, *limits, scheduled_limit, now);
+        let own =
+            inner.schedulers.limits_for(&message.target, inner.flow_index.flow(row.flow), own, database_now);
         let is_unlimited = row.mode == AcceptMode::Always || message.ignores_backlog_limits();
         open.push((at, row, if is_unlimited { BacklogLimits::NONE } else { own }));
 
@@ -131,25 +134,25 @@ fn message_bytes(message: &NewMessage) -> i64 {
     i64::try_from(message.bytes()).unwrap_or(i64::MAX)
 }
 
-/// Reserves a slot, or room in the broker, for each message that can start at once. The others get their
-/// place in the fair queue.
+/// Reserves a slot, or room in the broker, for each message that can start at once.
 fn reserve(inner: &Inner, batch: &mut Batch, now: Timestamp) {
     let ports = &inner.ports;
-    let due_at = inner.loads.database_time(now);
+    let database_now = inner.loads.database_time(now);
 
     for row in batch
         .rows
         .iter_mut()
         .filter(|row| row.outcome.is_none() && !row.is_dead_letter && row.message.may_start(now))
     {
+        let (target, flow) = (&row.message.target, inner.flow_index.flow(row.flow));
         match &ports.outbox {
             // It waits for its promotion.
             _ if row.message.ordering_key.is_some() => {}
-            Some(outbox) => row.publish_grace = outbox.reserve(&row.message.target),
-            None => row.lease = ports.slots.try_reserve(&row.message.target, row.message.bytes()),
-        }
-        if row.publish_grace.is_none() && row.lease.is_none() {
-            row.virtual_time = inner.fair_queues.virtual_time(&row.message, due_at);
+            Some(outbox) if !inner.bypasses_broker(target) => row.publish_grace = outbox.reserve(target),
+            None if inner.schedulers.may_start_at_once(target, flow, database_now) => {
+                row.lease = ports.slots.try_reserve(target, row.message.bytes());
+            }
+            Some(_) | None => {}
         }
     }
 }
@@ -377,22 +380,22 @@ fn publish_dead_letters(inner: &Inner, batch: &Batch) {
 }
 
 /// A message with an ordering key joins its queue only when it is promoted.
-fn lower_floors(inner: &Inner, batch: &Batch, started: Timestamp) {
-    if !inner.floors.is_enabled() {
-        return;
-    }
+fn record_waiting(inner: &Inner, batch: &Batch, started: Timestamp) {
+    let waits = |row: &&PendingRow| {
+        let is_stored = matches!(row.outcome, Some(RowOutcome::Inserted | RowOutcome::Existing { .. }));
+        is_stored && !row.is_dead_letter && row.lease.is_none() && row.message.ordering_key.is_none()
+    };
 
-    let waits = |row: &&PendingRow| row.lease.is_none() && row.message.ordering_key.is_none();
-    let positions = batch.rows.iter().filter(waits).map(|PendingRow { message, virtual_time, .. }| {
-        let due = inner.loads.database_time(message.deliver_at.unwrap_or(started));
-        QueuePosition {
+    for PendingRow { message, flow, .. } in batch.rows.iter().filter(waits) {
+        let position = QueuePosition {
             target: message.target.clone(),
             priority: message.priority,
-            due: virtual_time.map_or(due, |at| at.min(due)),
+            flow: *flow,
+            due: inner.loads.database_time(message.deliver_at.unwrap_or(started)),
             id: message.id,
-        }
-    });
-    inner.floors.lower(positions.collect::<Vec<_>>());
+        };
+        inner.record_waiting(position, message.may_start(started));
+    }
 }
 
 /// Passes committed messages to the dispatcher or the broker. The others wait.
@@ -420,6 +423,7 @@ fn dispatch_committed(inner: &Inner, batch: &mut Batch, started: Timestamp) {
                 message: row.message.to_message(),
                 retry_count: 0,
                 last_error: None,
+                flow: inner.flow_index.flow(row.flow),
             });
             continue;
         }

@@ -5,7 +5,6 @@ use std::sync::LazyLock;
 use std::time::Instant;
 
 use hub_core::port::BACKLOG_FULL_ERROR;
-use hub_core::time::Timestamp;
 use sqlx::PgConnection;
 use uuid::Uuid;
 
@@ -17,7 +16,7 @@ use crate::postgres::tables::{PgQuery, array};
 use crate::postgres::{Ports, clock_offset, row, text};
 
 static INSERT: LazyLock<String> = LazyLock::new(|| {
-    let first_array = 13;
+    let first_array = 12;
     format!(
         include_str!("../sql/insert.sql"),
         message_arrays = messages::COLUMNS.arrays(first_array),
@@ -46,7 +45,6 @@ fn insert_query(rows: &[&PendingRow], ports: &Ports, shard: i64) -> PgQuery {
         .bind(array(rows, |row| row.message.idempotency.as_ref().map(|key| key.fingerprint.0.as_slice())))
         .bind(array(rows, |row| row.lease.map(row::millis)))
         .bind(array(rows, |row| row.publish_grace.map(row::millis)))
-        .bind(array(rows, |row| row.virtual_time.map(Timestamp::as_millis)))
         .bind(array(&message_rows, MessageRow::may_have_invalid_jsonb))
         .bind(array(rows, |row| row.is_dead_letter.then_some(BACKLOG_FULL_ERROR)));
     let query = messages::bind(query, &message_rows);

@@ -44,9 +44,9 @@ pub(in crate::postgres) const REPLAY: &str = "WITH again AS (UPDATE messages m S
       dead_reason = NULL, error_message = NULL, last_request = $3 FROM unnest($1::uuid[]) AS u(id) WHERE m.id = ANY (ARRAY[u.id]) \
       RETURNING m.*, m.expires_at + $5::int8 * interval '1 millisecond' AS expiry), \
      opened AS (INSERT INTO deliveries (id, target, priority, status, created_at, due, expires_at, ends_at, attempt, \
-       may_have_arrived, ordering_key, bytes) \
+       may_have_arrived, ordering_key, flow, bytes) \
       SELECT a.id, a.target_service, a.priority, $2, a.created_at, hub_now(), a.expiry, \
-       least(a.expiry, hub_now() + (a.too_old_at - a.created_at)), a.attempt, a.may_have_arrived, a.ordering_key, \
+       least(a.expiry, hub_now() + (a.too_old_at - a.created_at)), a.attempt, a.may_have_arrived, a.ordering_key, a.flow, \
        octet_length(a.content::text) + coalesce(octet_length(a.metadata_text), 0) FROM again a RETURNING target, bytes), \
      alive AS (DELETE FROM endings e USING again a WHERE e.id = ANY (ARRAY[a.id])) \
      INSERT INTO backlog AS b (target, slot, depth, bytes, dead_letters, touched_at) \

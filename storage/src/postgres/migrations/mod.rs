@@ -27,6 +27,8 @@ const MIGRATIONS: &[Migration] = &[
     migration!("postgres", "0015_partition_functions", "0.4.0"),
     migration!("postgres", "0016_views", "0.2.0"),
     migration!("postgres", "0017_control_copy", "0.5.0"),
+    migration!("postgres", "0018_message_flows", "0.5.0"),
+    migration!("postgres", "0019_delivery_flows", "0.5.0"),
 ];
 
 #[cfg(test)]

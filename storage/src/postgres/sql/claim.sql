@@ -1,7 +1,7 @@
 -- Claims due messages of several targets. The first message of each priority decides which priority comes next: higher ones go
 -- first, but a message rises by one priority for each $6 milliseconds that it waits (`aging` in the core has the full rule).
 -- Walks the index for each target and priority separately, so that it reads no messages that are not due yet.
--- Claims at most $7 bytes, but always one message. A target gets no more once it has reached its bytes in $8, and the claim ends
+-- Claims at most $7 bytes, but with $11 always one message. A target gets no more once it has reached its bytes in $8, and the claim ends
 -- once it has reached $9. $10 are the floors.
 WITH moment AS MATERIALIZED (SELECT hub_now() AS now, $6::int8 * interval '1 millisecond' AS lift),
 wants AS MATERIALIZED (
@@ -48,9 +48,9 @@ picked AS MATERIALIZED (
 claimed AS (
     UPDATE deliveries d SET status = 'delivering', attempt = d.attempt + 1, owner = $4, claimed_at = m.now,
         lease_end = m.now + p.lease * interval '1 millisecond', publish_after = NULL
-    FROM picked p CROSS JOIN moment m WHERE d.id = ANY (ARRAY[p.id]) AND (p.rank = 1 OR p.total_bytes <= $7::int8)
+    FROM picked p CROSS JOIN moment m WHERE d.id = ANY (ARRAY[p.id]) AND ((p.rank = 1 AND $11::bool) OR p.total_bytes <= $7::int8)
         AND p.total_bytes - p.bytes < $9::int8
-    RETURNING d.id, d.target, d.owner, d.attempt, d.retry_count, d.claimed_at, d.error_message, p.rank, p.ordinal
+    RETURNING d.id, d.target, d.owner, d.attempt, d.retry_count, d.claimed_at, d.error_message, d.flow, p.rank, p.ordinal
 ),
 counted AS (
     INSERT INTO backlog AS b (target, slot, in_flight, touched_at)

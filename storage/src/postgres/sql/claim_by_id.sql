@@ -20,7 +20,7 @@ claimed AS (
     UPDATE deliveries d SET status = 'delivering', attempt = d.attempt + 1, owner = $3, claimed_at = m.now,
         lease_end = m.now + p.lease * interval '1 millisecond', publish_after = NULL
     FROM picked p CROSS JOIN moment m WHERE d.id = ANY (ARRAY[p.id]) AND p.total_bytes - p.bytes < $6::int8
-    RETURNING d.id, d.target, d.owner, d.attempt, d.retry_count, d.claimed_at, d.error_message, p.ordinal
+    RETURNING d.id, d.target, d.owner, d.attempt, d.retry_count, d.claimed_at, d.error_message, d.flow, p.ordinal
 ),
 counted AS (
     INSERT INTO backlog AS b (target, slot, in_flight, touched_at)

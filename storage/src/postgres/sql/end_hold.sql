@@ -9,13 +9,14 @@ picked AS MATERIALIZED (
 ),
 gone AS (
     DELETE FROM held h USING picked p WHERE h.id = ANY (ARRAY[p.id])
-    RETURNING h.id, h.target, h.priority, h.created_at, h.deliver_at, h.expires_at, h.age, h.bytes, h.ordering_key, p.reason, p.ordinal
+    RETURNING h.id, h.target, h.priority, h.created_at, h.deliver_at, h.expires_at, h.age, h.bytes, h.ordering_key, p.reason, p.ordinal,
+        coalesce((SELECT m.flow FROM messages m WHERE m.id = ANY (ARRAY[h.id])), 0) AS flow
 ),
 opened AS (
-    INSERT INTO deliveries (id, target, priority, status, created_at, due, expires_at, ends_at, publish_after, bytes, ordering_key)
+    INSERT INTO deliveries (id, target, priority, status, created_at, due, expires_at, ends_at, publish_after, bytes, ordering_key, flow)
     SELECT g.id, g.target, g.priority, 'pending', g.created_at, greatest(g.deliver_at, m.now), g.expires_at,
         least(g.expires_at, m.now + g.age),
-        CASE WHEN g.deliver_at > m.now THEN NULL ELSE m.now + $3::int8 * interval '1 millisecond' END, g.bytes, g.ordering_key
+        CASE WHEN g.deliver_at > m.now THEN NULL ELSE m.now + $3::int8 * interval '1 millisecond' END, g.bytes, g.ordering_key, g.flow
     FROM gone g CROSS JOIN moment m WHERE g.reason IS NULL ORDER BY g.ordinal
 ),
 placed AS (
@@ -39,6 +40,6 @@ counted AS (
     ON CONFLICT (target, slot) DO UPDATE SET depth = b.depth + excluded.depth, bytes = b.bytes + excluded.bytes,
         touched_at = excluded.touched_at
 )
-SELECT g.id, g.target, g.priority, g.bytes, g.reason IS NOT NULL AS dropped, g.ordering_key IS NOT NULL AS has_ordering_key,
+SELECT g.id, g.target, g.priority, g.flow, g.bytes, g.reason IS NOT NULL AS dropped, g.ordering_key IS NOT NULL AS has_ordering_key,
     hub_millis(greatest(g.deliver_at, m.now)) AS due, hub_millis(greatest(g.deliver_at, m.now)) - hub_millis(m.now) AS wait
 FROM gone g CROSS JOIN moment m

@@ -18,7 +18,7 @@ expired AS (
         claimed_at = NULL, lease_end = NULL, may_have_arrived = true, retry_count = d.retry_count + (d.owner = 0)::int,
         error_message = CASE WHEN d.owner = 0 THEN $6 ELSE 'the node that made the attempt did not report how it ended' END
     FROM picked p WHERE d.id = ANY (ARRAY[p.id])
-    RETURNING d.id, d.target, d.priority, d.due
+    RETURNING d.id, d.target, d.priority, d.flow, d.due
 ),
 noted AS (
     INSERT INTO attempts (id, number, node, started_at, duration_ms, outcome, error_class)
@@ -33,4 +33,4 @@ counted AS (
     ON CONFLICT (target, slot) DO UPDATE SET in_flight = b.in_flight + excluded.in_flight,
         touched_at = excluded.touched_at
 )
-SELECT hub_millis(m.now) AS now, l.id, l.target, l.priority, hub_millis(l.due) AS due FROM moment m LEFT JOIN expired l ON true
+SELECT hub_millis(m.now) AS now, l.id, l.target, l.priority, l.flow, hub_millis(l.due) AS due FROM moment m LEFT JOIN expired l ON true

@@ -52,7 +52,7 @@ headless AS MATERIALIZED (
     SELECT g.target, g.ordering_key FROM gone g WHERE g.ordering_key IS NOT NULL AND g.status = 'delivered'
 ),
 {promote_keys}
-SELECT g.id, g.target, NULL AS priority, NULL AS due, NULL AS wait, g.attempt AS number, g.bytes, g.owner, g.reason,
+SELECT g.id, g.target, NULL AS priority, NULL AS flow, NULL AS due, NULL AS wait, g.attempt AS number, g.bytes, g.owner, g.reason,
     g.ordering_key IS NOT NULL AS has_ordering_key FROM gone g
 UNION ALL
-SELECT p.id, p.target, p.priority, p.due, p.wait, NULL, NULL, NULL, NULL, NULL FROM promoted p
+SELECT p.id, p.target, p.priority, p.flow, p.due, p.wait, NULL, NULL, NULL, NULL, NULL FROM promoted p

@@ -2,7 +2,7 @@
 -- new. $1 is this node, and $2 the shard of the counters. For the names in braces, see `tables`.
 -- All times are given in the cluster's time. The database decides when a message is due and when it ends, so it stores these
 -- times by its own clock, which is `clock_offset` ahead. $3 is the true date, and $4 how far the cluster's time is ahead of it, in
--- milliseconds. The database's clock counts as right if it is less than a second off. Virtual times are by that clock already.
+-- milliseconds. The database's clock counts as right if it is less than a second off.
 -- A message with a `backlog_error` is stored as the dead letter `backlog_full`.
 WITH moment AS MATERIALIZED (
     SELECT n.now, (CASE WHEN abs(hub_millis(n.now) - $3::int8) < 1000 THEN 0 ELSE hub_millis(n.now) - $3::int8 END - $4::int8)
@@ -10,14 +10,14 @@ WITH moment AS MATERIALIZED (
     FROM (SELECT hub_now() AS now) AS n
 ),
 input AS MATERIALIZED (
-    SELECT u.caller, u.key, u.fingerprint, u.lease, u.publish, hub_time(u.virtual_time) AS virtual_time,
+    SELECT u.caller, u.key, u.fingerprint, u.lease, u.publish,
            u.risky_metadata, u.backlog_error, u.ordinal, {message_values}, {hold_values},
            num_nonnulls(u.transaction_id, u.check_path, u.backfill_topic) > 0 AS held,
            num_nonnulls(u.transaction_id, u.check_path, u.backfill_topic, u.backlog_error) = 0 AS open,
            octet_length(u.content) + coalesce(octet_length(u.metadata_text), 0) AS bytes
-    FROM unnest($5::text[], $6::text[], $7::bytea[], $8::int8[], $9::int8[], $10::int8[], $11::bool[], $12::text[],
+    FROM unnest($5::text[], $6::text[], $7::bytea[], $8::int8[], $9::int8[], $10::bool[], $11::text[],
                 {message_arrays}, {hold_arrays}) WITH ORDINALITY
-         AS u(caller, key, fingerprint, lease, publish, virtual_time, risky_metadata, backlog_error, {message_columns}, {hold_columns},
+         AS u(caller, key, fingerprint, lease, publish, risky_metadata, backlog_error, {message_columns}, {hold_columns},
               ordinal)
 ),
 -- Sorted by key, so that two statements never deadlock.
@@ -48,13 +48,13 @@ rare AS (
 ),
 opened AS (
     INSERT INTO deliveries (id, target, priority, status, created_at, due, expires_at, ends_at, attempt, owner,
-        claimed_at, lease_end, publish_after, bytes, ordering_key)
+        claimed_at, lease_end, publish_after, bytes, ordering_key, flow)
     SELECT f.id, f.target_service, f.priority, CASE WHEN f.lease IS NULL THEN 'pending' ELSE 'delivering' END, f.created_at,
-        least(f.virtual_time, coalesce(f.deliver_at + m.clock_offset, m.now)), f.expires_at + m.clock_offset,
+        coalesce(f.deliver_at + m.clock_offset, m.now), f.expires_at + m.clock_offset,
         least(f.expires_at, f.too_old_at) + m.clock_offset,
         CASE WHEN f.lease IS NULL THEN 0 ELSE 1 END, CASE WHEN f.lease IS NOT NULL THEN $1::int8 END,
         CASE WHEN f.lease IS NOT NULL THEN m.now END, m.now + f.lease * interval '1 millisecond',
-        m.now + f.publish * interval '1 millisecond', f.bytes, f.ordering_key
+        m.now + f.publish * interval '1 millisecond', f.bytes, f.ordering_key, f.flow
     FROM fresh f CROSS JOIN moment m
     -- Not a join, which would compare each row with every other.
     WHERE (f.id IN (SELECT s.id FROM stored s)) IS TRUE AND f.open

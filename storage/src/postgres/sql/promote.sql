@@ -11,5 +11,5 @@ headless AS MATERIALIZED (
     WHERE (SELECT h.id FROM deliveries h WHERE h.target = k.target AND h.ordering_key = k.ordering_key AND h.own_due IS NULL) IS NULL
 ),
 {promote_keys}
-SELECT c.has_more, c.last_mark, p.id, p.target, p.priority, p.due, p.wait
+SELECT c.has_more, c.last_mark, p.id, p.target, p.priority, p.flow, p.due, p.wait
 FROM (SELECT count(*) = {max_marks} AS has_more, max(id) AS last_mark FROM marks) AS c LEFT JOIN promoted p ON true

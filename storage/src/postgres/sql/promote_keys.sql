@@ -7,7 +7,7 @@ picked AS MATERIALIZED (
     WHERE (SELECT l.id FROM key_locks l WHERE l.target = k.target AND l.ordering_key = k.ordering_key LIMIT 1) IS NULL
 ),
 -- A new head keeps its turn, but its time behind the old one must not make the queue look old. With the epoch as its own
--- time (`FRONT_OF_QUEUE`), it goes first.
+-- time, which version 0.5 writes, it goes first.
 fronts AS MATERIALIZED (
     SELECT t.target, least(m.now, (
         SELECT min(f.due) FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (
@@ -25,5 +25,5 @@ promoted AS (
         own_due = NULL,
         publish_after = CASE WHEN d.own_due <= m.now THEN m.now + {publish_lease}::int8 * interval '1 millisecond' END
     FROM picked p CROSS JOIN moment m WHERE d.id = ANY (ARRAY[p.id])
-    RETURNING d.id, d.target, d.priority, hub_millis(d.due) AS due, hub_millis(d.due) - hub_millis(m.now) AS wait
+    RETURNING d.id, d.target, d.priority, d.flow, hub_millis(d.due) AS due, hub_millis(d.due) - hub_millis(m.now) AS wait
 )

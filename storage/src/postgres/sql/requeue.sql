@@ -17,7 +17,7 @@ waits AS (
         owner = NULL, claimed_at = NULL, lease_end = NULL, publish_after = NULL
     FROM input i CROSS JOIN moment n WHERE d.id = ANY (ARRAY[i.id]) AND d.owner = i.owner AND d.attempt = i.attempt
         AND (i.has_attempt OR i.started_at IS NULL OR hub_millis(d.claimed_at) = i.started_at)
-    RETURNING d.id, d.target, d.priority, d.due, i.attempt, i.has_attempt, {attempt_inputs}
+    RETURNING d.id, d.target, d.priority, d.flow, d.due, d.due <= n.now AS is_due, i.attempt, i.has_attempt, {attempt_inputs}
 ),
 noted AS (
     INSERT INTO attempts (id, number, {attempt_columns})
@@ -31,4 +31,4 @@ counted AS (
     ON CONFLICT (target, slot) DO UPDATE SET in_flight = b.in_flight + excluded.in_flight,
         touched_at = excluded.touched_at
 )
-SELECT w.id, w.attempt AS number, w.target, w.priority, hub_millis(w.due) AS due FROM waits w
+SELECT w.id, w.attempt AS number, w.target, w.priority, w.flow, hub_millis(w.due) AS due, w.is_due FROM waits w

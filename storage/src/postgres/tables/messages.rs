@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 
+use hub_core::fairness::FlowKey;
 use hub_core::message::{Extras, Message, NewMessage};
 use hub_core::time::Timestamp;
 use sqlx::postgres::PgRow;
@@ -33,10 +34,11 @@ pub(in crate::postgres) const COLUMNS: Columns = Columns(&[
     ("too_old_at", ColumnType::Time),
     ("ordering_key", ColumnType::Text),
     ("extras", ColumnType::Text),
+    ("flow", ColumnType::Int8),
 ]);
 
 /// The columns that a [`Message`] has no field for. Claims do not fetch them.
-const NOT_IN_MESSAGE: [&str; 3] = ["correlation_id", "deliver_at", "too_old_at"];
+const NOT_IN_MESSAGE: [&str; 4] = ["correlation_id", "deliver_at", "too_old_at", "flow"];
 
 /// The values of [`COLUMNS`] for one message.
 pub(in crate::postgres) struct MessageRow<'a> {
@@ -56,6 +58,7 @@ pub(in crate::postgres) struct MessageRow<'a> {
     too_old_at: i64,
     ordering_key: Option<&'a str>,
     extras: Option<String>,
+    flow: i64,
 }
 
 impl MessageRow<'_> {
@@ -85,6 +88,7 @@ pub(in crate::postgres) fn bind(query: PgQuery, rows: &[MessageRow<'_>]) -> PgQu
         .bind(array(rows, |row| row.too_old_at))
         .bind(array(rows, |row| row.ordering_key))
         .bind(array(rows, |row| row.extras.as_deref()))
+        .bind(array(rows, |row| row.flow))
 }
 
 impl<'a> From<&'a NewMessage> for MessageRow<'a> {
@@ -127,6 +131,7 @@ impl<'a> From<&'a NewMessage> for MessageRow<'a> {
             too_old_at: too_old_at.as_millis(),
             ordering_key: ordering_key.as_deref(),
             extras: extras.as_deref().map(Extras::to_json),
+            flow: FlowKey::from(message).to_stored(),
         }
     }
 }
@@ -184,6 +189,7 @@ impl<'a> From<&'a StoredMessage> for MessageRow<'a> {
             too_old_at: too_old_at.as_millis(),
             ordering_key: ordering_key.as_deref(),
             extras: extras.as_deref().map(Extras::to_json),
+            flow: FlowKey::from(message).to_stored(),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::delivery::LEASE_EXPIRED_ERROR;
+use hub_core::fairness::{FlowCounts, FlowKey, Head};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::invariant;
 use hub_core::message::{Status, Transition};
@@ -20,6 +21,7 @@ use super::working_set::WorkingSet;
 use crate::migration::Migration;
 use crate::sqlite::command::Insert;
 use crate::sqlite::error::DbError;
+use crate::sqlite::flows::FlowEvent;
 use crate::sqlite::idempotency::IdempotencyIndex;
 use crate::sqlite::migrations;
 use crate::sqlite::table::backlog::Counters;
@@ -46,6 +48,8 @@ pub(in crate::sqlite) struct MachineState {
     pub(in crate::sqlite) late_settles: u64,
     /// The counters of every target.
     pub(in crate::sqlite) backlog: BTreeMap<ServiceName, Counters>,
+    /// The claimed messages of every target that has any. They are counted again when the database is opened.
+    pub(in crate::sqlite) leases: HashMap<ServiceName, FlowCounts>,
     /// The waiting times of targets that were looked up.
     pub(in crate::sqlite) first_due_bounds: HashMap<ServiceName, FirstDueBound>,
     /// The migrations that log entries have asked this process for, so that it looks for each only once.
@@ -87,6 +91,8 @@ pub(super) struct Applier<'a> {
     pub(super) changed_locks: BTreeSet<MessageId>,
     /// The publications that the current entry has recorded a copy of, each with its subscriber.
     pub(super) recorded_copies: Vec<(MessageId, ServiceName)>,
+    /// The targets whose leases the schedulers must learn after this batch.
+    pub(super) changed_leases: BTreeSet<ServiceName>,
     pub(super) entry_hash: EntryHash,
 }
 
@@ -106,6 +112,24 @@ impl Applier<'_> {
             change(counters);
             debug_assert_eq!(invariant::backlog(&counters.backlog()), Ok(()), "{target}");
         }
+    }
+
+    /// Counts a new claim.
+    pub(super) fn count_lease(&mut self, target: &ServiceName, flow: FlowKey) {
+        self.update_counters(target, |counters| counters.in_flight += 1);
+        self.machine.leases.entry(target.clone()).or_default().add(flow, 1);
+        self.changed_leases.insert(target.clone());
+    }
+
+    fn uncount_lease(&mut self, target: &ServiceName, flow: FlowKey) {
+        self.update_counters(target, |counters| decrease(&mut counters.in_flight, 1));
+        if let Some(leases) = self.machine.leases.get_mut(target) {
+            leases.remove(flow);
+            if leases.is_empty() {
+                self.machine.leases.remove(target);
+            }
+        }
+        self.changed_leases.insert(target.clone());
     }
 
     /// Writes all changes so far, so that later queries see them.
@@ -179,21 +203,25 @@ impl Applier<'_> {
             state.error.clone_from(&update.error);
             state.last_request = update.last_request.or(state.last_request);
             state.bytes = delivery.bytes;
+            state.flow = delivery.flow;
             state.ordering_key = delivery.position.as_ref().map(|position| Arc::clone(&position.key));
+        }
+        if update.status == Status::DeadLetter {
+            cached.unwritten_flow = Some(delivery.flow);
         }
         cached.update = Some(update);
         self.hash_message(id);
         self.effects.ended.push(id);
         self.effects.ended_bytes += delivery.bytes;
         self.touched_keys.extend(delivery.position.map(|position| (delivery.target.clone(), position.key)));
-        let claimed = u64::from(delivery.lease.is_some());
-        if delivery.lease.is_none() {
+        if delivery.lease.is_some() {
+            self.uncount_lease(&delivery.target, delivery.flow);
+        } else {
             self.machine.record_not_waiting(&delivery.target, delivery.due);
         }
         self.update_counters(&delivery.target, |counters| {
             decrease(&mut counters.depth, 1);
             decrease(&mut counters.bytes, delivery.bytes);
-            decrease(&mut counters.in_flight, claimed);
             counters.delivered_total += u64::from(final_state.status == Status::Delivered);
             counters.dead_letters += u64::from(final_state.status == Status::DeadLetter);
         });
@@ -221,33 +249,32 @@ impl Applier<'_> {
             return false;
         };
         let target = delivery.target.clone();
-        let due = delivery.due;
+        let (due, flow) = (delivery.due, delivery.flow);
         self.machine.record_not_waiting(&target, due);
         self.update_delivery(id, |delivery| {
             delivery.status = status;
             delivery.attempt = attempt;
             delivery.lease = Some(lease);
         });
-        self.update_counters(&target, |counters| counters.in_flight += 1);
+        self.count_lease(&target, flow);
         true
     }
 
     /// Removes the claim from an open message, so that it waits again.
     pub(super) fn requeue(&mut self, id: MessageId, transition: Transition, due: Option<Timestamp>) -> bool {
-        let clock = self.clock();
         let Some(delivery) = self.set.delivery(id) else {
             return false;
         };
         let Some(status) = delivery.status.after(transition, delivery.retry_count > 0) else { return false };
         let target = delivery.target.clone();
-        let due = due.unwrap_or(delivery.due);
+        let (due, flow) = (due.unwrap_or(delivery.due), delivery.flow);
         self.update_delivery(id, |delivery| {
             delivery.status = status;
             delivery.due = due;
             delivery.lease = None;
         });
-        self.update_counters(&target, |counters| decrease(&mut counters.in_flight, 1));
-        self.record_waiting(&target, due, clock);
+        self.uncount_lease(&target, flow);
+        self.record_requeued(id);
         true
     }
 
@@ -312,6 +339,7 @@ impl MachineState {
             .filter_map(|target| self.backlog.get(&target).map(|counters| (target, *counters)));
         Self {
             backlog: counters.collect(),
+            leases: HashMap::new(),
             first_due_bounds: HashMap::new(),
             ensured_migrations: BTreeSet::new(),
             key_locks: KeyLocks::default(),
@@ -374,10 +402,23 @@ impl MachineState {
 }
 
 impl Applier<'_> {
-    /// Records that a message now waits, until `due` and then in the queue.
-    pub(super) fn record_waiting(&mut self, target: &ServiceName, due: Timestamp, clock: Timestamp) {
+    /// Records that a message now waits, until it is due and then in the queue.
+    pub(super) fn record_waiting(&mut self, delivery: &DeliveryRow) {
+        let DeliveryRow { ref target, id, priority, due, flow, .. } = *delivery;
         self.machine.record_waiting(target, due);
-        self.effects.record_waiting(target, due, clock);
+        self.effects.record_waiting(target, due, self.clock());
+
+        if due <= self.clock() {
+            let message = Head { due, id };
+            self.effects.flows.push((target.clone(), FlowEvent::Due { priority, flow, message }));
+        }
+    }
+
+    /// The same for a message whose row is in the set.
+    pub(super) fn record_requeued(&mut self, id: MessageId) {
+        if let Some(delivery) = self.set.delivery(id).cloned() {
+            self.record_waiting(&delivery);
+        }
     }
 
     /// How long the first message of the target has been waiting in the queue, if `limits` need it. Call

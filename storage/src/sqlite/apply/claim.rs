@@ -1,21 +1,25 @@
 //! The life of a claim: granted, then settled or expired.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
+use hub_core::fairness::{FlowCounts, FlowRules, HeldBack, Plan, Share, ShareResult};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Attempt, Status, Transition, priority_ranges};
 use hub_core::port::{FreeSlots, Take};
 use hub_core::time::Timestamp;
 
-use super::Grant;
 use super::applier::{Applier, FinalState};
+use super::index::Queue;
+use super::{Grant, GrantDetails};
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::command::{ClaimDue, ClaimOne, GrantedClaim};
 use crate::sqlite::error::DbError;
-use crate::sqlite::table::deliveries::Lease;
+use crate::sqlite::flows::FlowEvent;
+use crate::sqlite::table::deliveries::{DeliveryRow, Lease};
 
 /// Maximum number of expired leases that one command handles.
 const MAX_EXPIRED_LEASES: u32 = 1_000;
@@ -25,6 +29,7 @@ const MAX_ENDED_MESSAGES: usize = 1_000;
 
 /// The progress of one command through the targets.
 struct ClaimProgress {
+    request: RequestId,
     owner: NodeId,
     term: u64,
     aging_interval: Duration,
@@ -38,8 +43,15 @@ struct ClaimProgress {
 }
 
 impl ClaimProgress {
-    const fn new(owner: NodeId, term: u64, aging_interval: Duration, byte_budget: u64) -> Self {
+    const fn new(
+        request: RequestId,
+        owner: NodeId,
+        term: u64,
+        aging_interval: Duration,
+        byte_budget: u64,
+    ) -> Self {
         Self {
+            request,
             owner,
             term,
             aging_interval,
@@ -49,6 +61,18 @@ impl ClaimProgress {
             byte_budget,
         }
     }
+}
+
+/// The part of a command that is for one target.
+struct TargetClaim<'a> {
+    target: &'a ServiceName,
+    lease: Lease,
+    /// How many more messages it may claim.
+    left: u32,
+    /// It claims no more once the command has reached this size.
+    enough_bytes: u64,
+    /// Whether a limit on bytes has ended it.
+    is_cut: bool,
 }
 
 impl Applier<'_> {
@@ -87,11 +111,11 @@ impl Applier<'_> {
         }
 
         let ClaimDue { owner, term, aging_interval, .. } = *claim;
-        let mut progress = ClaimProgress::new(owner, term, aging_interval, u64::MAX);
+        let mut progress = ClaimProgress::new(request, owner, term, aging_interval, u64::MAX);
         let total_bytes = FreeSlots::total_bytes(&wants);
         for mut want in wants {
             want.max_bytes = want.max_bytes.min(total_bytes.saturating_sub(progress.bytes));
-            self.claim_for_target(&want, &mut progress).await?;
+            self.claim_for_target(&want, claim.plans.get(&want.target), &mut progress).await?;
         }
 
         self.report_grant(request, owner, term, &progress.granted);
@@ -103,20 +127,31 @@ impl Applier<'_> {
         &mut self,
         take: Take,
         aging_interval: Duration,
+        plan: Option<&Plan>,
+        request: RequestId,
     ) -> Result<Vec<GrantedClaim>, DbError> {
         self.expire_leases(MAX_EXPIRED_LEASES).await?;
-        let mut progress = ClaimProgress::new(NodeId::CONSUMER, 0, aging_interval, take.max_bytes);
-        self.claim_for_target(&FreeSlots::new(take.target, take.count, take.lease), &mut progress).await?;
+        let mut progress = ClaimProgress::new(request, NodeId::CONSUMER, 0, aging_interval, take.max_bytes);
+        self.claim_for_target(&FreeSlots::new(take.target, take.count, take.lease), plan, &mut progress)
+            .await?;
         Ok(progress.granted)
     }
 
-    /// Claims the message that the command names, if it is due and unclaimed.
+    /// Claims the message that the command names, if it is due and unclaimed, and its tenant has room.
     pub(super) fn claim_by_id(&mut self, claim: ClaimOne, request: RequestId) -> Vec<GrantedClaim> {
-        let ClaimOne { owner, term, message, lease: duration } = claim;
+        let ClaimOne { owner, term, message, lease: duration, tenant_limit } = claim;
         let clock = self.clock();
         let delivery = self.set.delivery(message);
         let mut granted = Vec::new();
-        if delivery.is_some_and(|delivery| delivery.lease.is_none() && delivery.due <= clock) {
+        let has_room = |delivery: &DeliveryRow| {
+            let leases = self.machine.leases.get(&delivery.target).zip(delivery.flow.tenant());
+            tenant_limit
+                .zip(leases)
+                .is_none_or(|(limit, (leases, tenant))| leases.of_tenant(tenant) < limit.into())
+        };
+        if delivery
+            .is_some_and(|delivery| delivery.lease.is_none() && delivery.due <= clock && has_room(delivery))
+        {
             let lease = Lease { owner, term, claimed_at: clock, lease_end: clock.plus(duration) };
             granted.extend(self.claim_one(message, lease, &mut 1));
         }
@@ -143,15 +178,15 @@ impl Applier<'_> {
         if owner != self.node {
             return;
         }
-        let last_error = |one: &GrantedClaim| {
+        let details = |one: &GrantedClaim| {
             let delivery = self.set.delivery(one.message)?;
-            Some((one.message, delivery.error.clone()?))
+            Some((one.message, GrantDetails { last_error: delivery.error.clone(), flow: delivery.flow }))
         };
         self.effects.granted.push(Grant {
             request,
             claims: granted.iter().map(|one| one.claim(owner, term)).collect(),
             messages: HashMap::new(),
-            last_errors: granted.iter().filter_map(last_error).collect(),
+            details: granted.iter().filter_map(details).collect(),
         });
     }
 
@@ -180,56 +215,125 @@ impl Applier<'_> {
     async fn claim_for_target(
         &mut self,
         want: &FreeSlots,
+        plan: Option<&Plan>,
         progress: &mut ClaimProgress,
     ) -> Result<(), DbError> {
         let FreeSlots { ref target, count, lease: duration, max_bytes } = *want;
-        let enough_bytes = progress.bytes.saturating_add(max_bytes);
         let clock = self.clock();
-        let waiting = self
-            .machine
-            .backlog
-            .get(target)
-            .map_or(0, |counters| counters.depth.saturating_sub(counters.in_flight));
-        if waiting == 0 || count == 0 || max_bytes == 0 {
+        let ClaimProgress { owner, term, request, .. } = *progress;
+        let mut claim = TargetClaim {
+            target,
+            lease: Lease { owner, term, claimed_at: clock, lease_end: clock.plus(duration) },
+            left: count,
+            enough_bytes: progress.bytes.saturating_add(max_bytes),
+            is_cut: max_bytes == 0,
+        };
+
+        if let Some(plan) = plan {
+            let results = self.claim_shares(plan, &mut claim, progress).await?;
+            self.effects.flows.push((target.clone(), FlowEvent::Planned { request, results }));
+            self.changed_leases.insert(target.clone());
+        }
+        let is_by_due_time = plan.is_none_or(|plan| plan.fills);
+        let has_waiting = self.machine.has_waiting(target);
+        if is_by_due_time && has_waiting {
+            self.claim_by_due_time(&mut claim, progress).await?;
+        }
+
+        if claim.left == 0 || claim.is_cut {
             return Ok(());
         }
-        let lease = Lease {
-            owner: progress.owner,
-            term: progress.term,
-            claimed_at: clock,
-            lease_end: clock.plus(duration),
-        };
-        let mut left = count;
-        let mut first_due = self.scanner().first_due(target).await?;
-        first_due.retain(|(_, due)| *due <= clock);
-        for range in priority_ranges(&first_due, progress.aging_interval, clock) {
-            while left > 0 {
-                let found = self.scanner().waiting(target, range, left).await?;
-                let before = progress.end_budget;
-                for id in &found {
-                    let bytes = self.set.delivery(*id).map_or(0, |delivery| delivery.bytes);
-                    let fits = bytes <= progress.byte_budget.saturating_sub(progress.bytes)
-                        || progress.granted.is_empty();
-                    if !fits || progress.bytes >= enough_bytes {
-                        return Ok(());
-                    }
-                    if let Some(one) = self.claim_one(*id, lease, &mut progress.end_budget) {
-                        progress.bytes += bytes;
-                        progress.granted.push(one);
-                        left -= 1;
-                    }
-                }
-                // Only messages that ended have made room for others.
-                if progress.end_budget == before {
-                    break;
-                }
-            }
-        }
-        if progress.end_budget == 0 && left > 0 {
+        if progress.end_budget == 0 && has_waiting {
             // More messages may follow, so the target is checked again.
             self.effects.record_waiting(target, clock, clock);
+        } else if is_by_due_time {
+            self.effects.flows.push((target.clone(), FlowEvent::Drained));
         }
         Ok(())
+    }
+
+    /// Carries out a plan. The leader has made it before the entries ahead of it were applied, so the limit of
+    /// each tenant is checked here.
+    async fn claim_shares(
+        &mut self,
+        plan: &Plan,
+        claim: &mut TargetClaim<'_>,
+        progress: &mut ClaimProgress,
+    ) -> Result<Vec<ShareResult>, DbError> {
+        let rules = FlowRules { tenant_limit: plan.tenant_limit, ..FlowRules::default() };
+        let no_leases = FlowCounts::default();
+        let mut held_back =
+            HeldBack::new(&rules, self.machine.leases.get(claim.target).unwrap_or(&no_leases));
+        let due = Timestamp::from_millis(i64::MIN)..self.clock().plus(Duration::from_millis(1));
+
+        let mut results = Vec::with_capacity(plan.shares.len());
+        for share in &plan.shares {
+            let queue = Queue::Flow(claim.target.clone(), share.priority, share.flow);
+            let most = share.count.min(held_back.room(share.flow));
+            let count = self.claim_from(&queue, &due, most, claim, progress).await?;
+            held_back.add_leases(share.flow, count.into());
+
+            let next = self.scanner().waiting(&queue, &due, 1).await?.pop();
+            results.push(ShareResult { granted: Share { count, ..*share }, next });
+        }
+        Ok(results)
+    }
+
+    async fn claim_by_due_time(
+        &mut self,
+        claim: &mut TargetClaim<'_>,
+        progress: &mut ClaimProgress,
+    ) -> Result<(), DbError> {
+        if claim.left == 0 || claim.is_cut {
+            return Ok(());
+        }
+
+        let clock = self.clock();
+        let mut first_due = self.scanner().first_due(claim.target).await?;
+        first_due.retain(|(_, due)| *due <= clock);
+        for range in priority_ranges(&first_due, progress.aging_interval, clock) {
+            let queue = Queue::Waiting(claim.target.clone(), range.priority);
+            self.claim_from(&queue, &(range.from..range.until), claim.left, claim, progress).await?;
+        }
+        Ok(())
+    }
+
+    /// Claims up to `most` of the first messages of a queue that are `due`, and returns how many.
+    async fn claim_from(
+        &mut self,
+        queue: &Queue,
+        due: &Range<Timestamp>,
+        most: u32,
+        claim: &mut TargetClaim<'_>,
+        progress: &mut ClaimProgress,
+    ) -> Result<u32, DbError> {
+        let most = most.min(claim.left);
+        let mut count = 0;
+
+        while count < most && !claim.is_cut {
+            let before = progress.end_budget;
+            for next in self.scanner().waiting(queue, due, most - count).await? {
+                let bytes = self.set.delivery(next.id).map_or(0, |delivery| delivery.bytes);
+                let fits = bytes <= progress.byte_budget.saturating_sub(progress.bytes)
+                    || progress.granted.is_empty();
+                if !fits || progress.bytes >= claim.enough_bytes {
+                    claim.is_cut = true;
+                    break;
+                }
+                if let Some(one) = self.claim_one(next.id, claim.lease, &mut progress.end_budget) {
+                    progress.bytes += bytes;
+                    progress.granted.push(one);
+                    count += 1;
+                }
+            }
+            // Only messages that ended have made room for others.
+            if progress.end_budget == before {
+                break;
+            }
+        }
+
+        claim.left -= count;
+        Ok(count)
     }
 
     /// Claims one message. If no attempt may start any more, ends the message instead, as far as `end_budget`

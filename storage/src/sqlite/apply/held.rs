@@ -88,6 +88,7 @@ impl Applier<'_> {
             error: None,
             bytes: state.bytes,
             position: None,
+            flow: state.flow,
         };
         self.enqueue(&mut delivery, key);
         self.reopen(delivery);

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 
+use hub_core::fairness::FlowKey;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::Priority;
 use hub_core::time::Timestamp;
@@ -49,6 +50,8 @@ impl CachedIndex {
 pub(super) enum Queue {
     /// The unclaimed messages of a target with one priority, by when they are due.
     Waiting(ServiceName, Priority),
+    /// Those of them that belong to one flow.
+    Flow(ServiceName, Priority, FlowKey),
     /// All claimed messages, by the end of their lease.
     Leased,
 }
@@ -61,6 +64,16 @@ pub(super) fn queue_position(row: &DeliveryRow) -> Option<(Queue, IndexPosition)
         None => return None,
     };
     Some((queue, IndexPosition { value: time.as_millis(), id: row.id }))
+}
+
+/// Where a waiting row is in its flow.
+fn flow_position(row: &DeliveryRow) -> Option<(Queue, IndexPosition)> {
+    let at = IndexPosition { value: row.retry_at()?.as_millis(), id: row.id };
+    Some((Queue::Flow(row.target.clone(), row.priority, row.flow), at))
+}
+
+fn queue_positions(row: &DeliveryRow) -> [Option<(Queue, IndexPosition)>; 2] {
+    [queue_position(row), flow_position(row)]
 }
 
 /// Where a row is in its ordering key.
@@ -114,16 +127,16 @@ impl CachedIndexes {
 
     /// Changes a row. It must keep its target and its place in its ordering key.
     pub(super) fn update(&mut self, row: &mut DeliveryRow, change: impl FnOnce(&mut DeliveryRow)) {
-        let before = queue_position(row);
+        let before = queue_positions(row);
         change(row);
-        let after = queue_position(row);
+        let after = queue_positions(row);
         if before == after {
             return;
         }
-        if let Some((queue, at)) = before {
+        for (queue, at) in before.into_iter().flatten() {
             self.queue(queue).cached.remove(&at);
         }
-        if let Some((queue, at)) = after {
+        for (queue, at) in after.into_iter().flatten() {
             self.queue(queue).cached.insert(at);
         }
     }
@@ -144,13 +157,14 @@ impl CachedIndexes {
         self.for_each_index(row, |index, at| index.unread = index.unread.min(at));
     }
 
-    /// Forgets the ordering keys without cached rows: unlike targets, they are unbounded.
+    /// Forgets the ordering keys and flows without cached rows: unlike targets, they are unbounded.
     pub(super) fn trim(&mut self) {
         self.keys.retain(|_, index| !index.cached.is_empty());
+        self.queues.retain(|queue, index| !matches!(queue, Queue::Flow(..)) || !index.cached.is_empty());
     }
 
     fn for_each_index(&mut self, row: &DeliveryRow, visit: impl Fn(&mut CachedIndex, IndexPosition)) {
-        if let Some((queue, at)) = queue_position(row) {
+        for (queue, at) in queue_positions(row).into_iter().flatten() {
             visit(self.queue(queue), at);
         }
         if let Some((key, at)) = key_position(row) {

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use hub_core::delivery::{Claim, DeadReason};
+use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, RequestId};
 use hub_core::message::{HoldKind, NewMessage, Status};
 use hub_core::port::{AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, BacklogLimits, BacklogSize};
@@ -171,47 +171,46 @@ impl Applier<'_> {
     }
 
     fn accept(&mut self, item: Item) -> Accepted {
-        let Item { message, compressed, claim, virtual_time, limits: _ } = item;
+        let message = &item.message;
         let seq = self.machine.next_seq;
         self.machine.next_seq += 1;
-        self.store_key(&message, seq);
-        let response = accepted(&message, message.created_at, false);
+        self.store_key(message, seq);
+        let response = accepted(message, message.created_at, false);
         self.update_counters(&message.target, |counters| counters.accepted_total += 1);
         // A held message has no delivery row, and does not count towards a backlog.
-        let delivery =
-            message.hold.is_none().then(|| self.new_delivery(&message, seq, claim.as_ref(), virtual_time));
+        let delivery = message.hold.is_none().then(|| self.new_delivery(&item, seq));
         if let Some(dead) = message.replaces() {
             self.discard(dead, RequestId(message.id.0));
         }
 
-        self.set.insert(response.id, CachedMessage::new(seq, message, compressed, delivery, self.is_v0_4()));
+        self.set.insert(response.id, CachedMessage::new(seq, item, delivery, self.is_v0_4()));
         self.mark_dirty(response.id);
         response
     }
 
     /// Stores a message for which its target's backlog has no room.
     fn accept_as_dead_letter(&mut self, item: Item) -> Accepted {
-        let Item { message, compressed, .. } = item;
+        let message = &item.message;
         let seq = self.machine.next_seq;
         self.machine.next_seq += 1;
-        self.store_key(&message, seq);
+        self.store_key(message, seq);
         let status = Status::DeadLetter;
         let dead_reason = Some(DeadReason::BacklogFull.as_str().into());
         let error = Some(BACKLOG_FULL_ERROR.into());
-        let state = MessageState { status, dead_reason, error, ..MessageState::new(&message) };
+        let state = MessageState { status, dead_reason, error, ..MessageState::new(message, item.flow) };
         let update = RowUpdate {
             status,
             processed_at: Some(self.clock()),
             dead_reason: state.dead_reason.clone(),
             error: state.error.clone(),
-            ..RowUpdate::initial(seq, &message)
+            ..RowUpdate::initial(seq, message)
         };
         self.update_counters(&message.target, |counters| {
             counters.accepted_total += 1;
             counters.dead_letters += 1;
         });
-        let response = Accepted { status, ..accepted(&message, message.created_at, false) };
-        let mut cached = CachedMessage::new(seq, message, compressed, None, self.is_v0_4());
+        let response = Accepted { status, ..accepted(message, message.created_at, false) };
+        let mut cached = CachedMessage::new(seq, item, None, self.is_v0_4());
         cached.state = Some(state);
         cached.update = Some(update);
         self.set.insert(response.id, cached);
@@ -220,13 +219,9 @@ impl Applier<'_> {
     }
 
     /// Creates the delivery row of a new message, and counts it.
-    fn new_delivery(
-        &mut self,
-        message: &NewMessage,
-        seq: i64,
-        claim: Option<&Claim>,
-        virtual_time: Option<Timestamp>,
-    ) -> DeliveryRow {
+    fn new_delivery(&mut self, item: &Item, seq: i64) -> DeliveryRow {
+        let Item { message, claim, virtual_time, flow, .. } = item;
+        let claim = claim.as_ref();
         let clock = self.clock();
         let bytes = message.bytes();
         let lease = claim.map(|claim| Lease {
@@ -252,6 +247,7 @@ impl Applier<'_> {
             error: None,
             bytes,
             position: None,
+            flow: *flow,
         };
         if lease.is_none() {
             let key = message.ordering_key.clone();
@@ -263,8 +259,10 @@ impl Applier<'_> {
         self.update_counters(&message.target, |counters| {
             counters.depth += 1;
             counters.bytes += bytes;
-            counters.in_flight += u64::from(lease.is_some());
         });
+        if lease.is_some() {
+            self.count_lease(&message.target, *flow);
+        }
         delivery
     }
 

@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 pub(super) use applier::MachineState;
 use hub_core::delivery::Claim;
+use hub_core::fairness::{FlowCounts, FlowKey};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
 use hub_core::port::{Claimed, Entry, SweepReport};
@@ -39,6 +40,7 @@ use self::applier::Applier;
 use self::hash::EntryHash;
 use super::command::{Command, Item, Reply};
 use super::error::DbError;
+use super::flows::FlowEvent;
 use super::idempotency::IdempotencyIndex;
 use super::migrations;
 use super::write_connection::WriteConnection;
@@ -60,6 +62,10 @@ pub(super) struct Effects {
     pub(super) ended: Vec<MessageId>,
     /// The size of those that were open. Their rows are written again.
     pub(super) ended_bytes: u64,
+    /// What has happened to the flows of each target, in order.
+    pub(super) flows: Vec<(ServiceName, FlowEvent)>,
+    /// All leases of the targets that have gained or lost one, or had a plan.
+    pub(super) leases: Vec<(ServiceName, FlowCounts)>,
     /// The highest term applied.
     pub(super) term: u64,
     /// The rolling hash after each entry.
@@ -73,8 +79,15 @@ pub(super) struct Grant {
     pub(super) claims: Vec<Claim>,
     /// Their messages, as far as they are intact.
     pub(super) messages: HashMap<MessageId, Message>,
-    /// The errors of the previous attempts, for messages that have one.
-    pub(super) last_errors: HashMap<MessageId, Arc<str>>,
+    /// What their delivery rows add to them.
+    pub(super) details: HashMap<MessageId, GrantDetails>,
+}
+
+/// The fields of a [`Claimed`] that the reply to a claim lacks.
+#[derive(Debug, Default)]
+pub(super) struct GrantDetails {
+    pub(super) last_error: Option<Arc<str>>,
+    pub(super) flow: FlowKey,
 }
 
 impl Effects {
@@ -93,7 +106,8 @@ impl Effects {
     fn record_inserted(&mut self, node: NodeId, item: &Item) {
         if let Some(claim) = item.claim.as_ref().filter(|claim| claim.owner == node) {
             let message = item.message.to_message();
-            self.claimed.push(Claimed { claim: claim.clone(), message, retry_count: 0, last_error: None });
+            let (claim, flow) = (claim.clone(), item.flow);
+            self.claimed.push(Claimed { claim, message, retry_count: 0, last_error: None, flow });
         }
     }
 
@@ -123,6 +137,7 @@ pub(super) async fn entries(
         touched_keys: BTreeSet::new(),
         changed_locks: BTreeSet::new(),
         recorded_copies: Vec::new(),
+        changed_leases: BTreeSet::new(),
         entry_hash: EntryHash::default(),
     };
     applier.load(&entries).await?;
@@ -152,9 +167,9 @@ pub(super) async fn entries(
                     Reply::Claimed(applier.claim_next(claim, submitted.request).await?)
                 }
                 Command::ClaimOne(claim) => Reply::Claimed(applier.claim_by_id(claim, submitted.request)),
-                Command::Take { take, aging_interval } => {
-                    Reply::Claimed(applier.take(take, aging_interval).await?)
-                }
+                Command::Take { take, aging_interval, plan } => Reply::Claimed(
+                    applier.take(take, aging_interval, plan.as_ref(), submitted.request).await?,
+                ),
                 Command::Ack(acks) => Reply::Acked(acks.into_iter().map(|ack| applier.ack(ack)).collect()),
                 Command::ExtendLeases(by) => {
                     applier.upgrade_to_v0_4().await?;
@@ -208,6 +223,11 @@ pub(super) async fn entries(
 
     if applier.idempotency.unsealed_keys() >= applier.set.limits.unsealed_keys {
         applier.idempotency.seal(connection.transaction().await?.sql()).await?;
+    }
+
+    for target in applier.changed_leases {
+        let leases = applier.machine.leases.get(&target).cloned().unwrap_or_default();
+        applier.effects.leases.push((target, leases));
     }
     Ok((replies, applier.effects))
 }

@@ -111,6 +111,7 @@ impl Applier<'_> {
             error: None,
             bytes: state.bytes,
             position: None,
+            flow: state.flow,
         };
         cached.update = Some(RowUpdate {
             seq: cached.seq,
@@ -173,7 +174,7 @@ impl Applier<'_> {
         let due = delivery.due;
         self.machine.record_not_waiting(&target, due);
         self.update_delivery(id, |delivery| delivery.due = clock);
-        self.record_waiting(&target, clock, clock);
+        self.record_requeued(id);
         true
     }
 

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::fairness::FRONT_OF_QUEUE;
 use hub_core::id::MessageId;
 use hub_core::time::Timestamp;
 
@@ -19,11 +18,14 @@ use crate::sqlite::table::key_locks::{self, KeyLock};
 /// Lower than any place at the end of a key, because the first message takes this number.
 const FRONT_PLACE: i64 = 1;
 
+/// Version 0.5 gave this due time to a message that was to go before all others once it is the head of its key.
+const FRONT_OF_QUEUE: Timestamp = Timestamp::EPOCH;
+
 impl Applier<'_> {
     /// Records that a message has entered the queue of its target: at the end of its key, if it has one.
     pub(super) fn enqueue(&mut self, delivery: &mut DeliveryRow, key: Option<Arc<str>>) {
         let Some(key) = key else {
-            return self.record_waiting(&delivery.target, delivery.due, self.clock());
+            return self.record_waiting(delivery);
         };
         delivery.put_behind(Arc::clone(&key), self.machine.next_seq);
         self.machine.next_seq += 1;
@@ -115,7 +117,7 @@ impl Applier<'_> {
                 first.due =
                     if goes_first { front.minus(Duration::from_millis(1)) } else { first.due.max(front) };
             }
-            self.record_waiting(&first.target, first.due, clock);
+            self.record_waiting(&first);
             self.update_delivery(id, |delivery| *delivery = first);
         }
         Ok(())

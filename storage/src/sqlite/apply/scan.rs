@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use hub_core::fairness::Head;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Priority, PriorityRange};
+use hub_core::message::Priority;
 use hub_core::time::Timestamp;
 
 use super::index::{Queue, key_position, queue_position};
@@ -44,17 +45,16 @@ impl IndexScanner<'_> {
         Ok(all)
     }
 
-    /// The first waiting messages of a target in a range.
+    /// The first waiting messages of a queue that are due in a range of time.
     pub(super) async fn waiting(
         &mut self,
-        target: &ServiceName,
-        range: PriorityRange,
+        queue: &Queue,
+        due: &Range<Timestamp>,
         limit: u32,
-    ) -> Result<Vec<MessageId>, DbError> {
-        let queue = Queue::Waiting(target.clone(), range.priority);
-        let range =
-            IndexPosition::before(range.from.as_millis())..IndexPosition::before(range.until.as_millis());
-        Ok(self.scan(queue, range, limit as usize).await?.iter().map(|at| at.id).collect())
+    ) -> Result<Vec<Head>, DbError> {
+        let range = IndexPosition::before(due.start.as_millis())..IndexPosition::before(due.end.as_millis());
+        let found = self.scan(queue.clone(), range, limit as usize).await?;
+        Ok(found.iter().map(|at| Head { due: Timestamp::from_millis(at.value), id: at.id }).collect())
     }
 
     /// When the first lease expired or expires.
@@ -154,10 +154,14 @@ impl IndexScanner<'_> {
         size: usize,
     ) -> Result<IndexPosition, DbError> {
         let rows = match queue {
-            Queue::Waiting(target, _) if self.has_all_of(target) => Vec::new(),
+            Queue::Waiting(target, _) | Queue::Flow(target, ..) if self.has_all_of(target) => Vec::new(),
             Queue::Waiting(target, priority) => {
                 deliveries::waiting(self.connection.lock().await?.sql(), target, *priority, from, size)
                     .await?
+            }
+            Queue::Flow(target, priority, flow) => {
+                let flow = (target, *priority, *flow);
+                deliveries::waiting_in_flow(self.connection.lock().await?.sql(), flow, from, size).await?
             }
             Queue::Leased => deliveries::leased(self.connection.lock().await?.sql(), from, size).await?,
         };

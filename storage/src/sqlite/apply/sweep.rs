@@ -17,7 +17,7 @@ use crate::sqlite::command::{PruneAudit, Sweep};
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::messages::{PUBLICATION_IS_FINISHED, SELECT_PRUNABLE};
 use crate::sqlite::table::{
-    compressed_contents, deliveries, erasures, idempotency, release_places, tombstones,
+    compressed_contents, deliveries, erasures, idempotency, message_flows, release_places, tombstones,
 };
 
 static SELECT_OVERDUE: LazyLock<String> = LazyLock::new(|| {
@@ -132,6 +132,7 @@ impl Applier<'_> {
         let seqs: Vec<_> = old.iter().map(|(seq, _)| *seq).collect();
         DELETE_MESSAGES.execute(session.sql(), &seqs, |query, seq| query.bind(*seq)).await?;
         compressed_contents::delete(session.sql(), &seqs).await?;
+        message_flows::delete(session.sql(), &seqs).await?;
         if self.is_v0_4() {
             let ids: Vec<_> = old.iter().map(|(_, id)| *id).collect();
             release_places::delete(session.sql(), &ids).await?;

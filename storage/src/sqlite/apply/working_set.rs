@@ -8,13 +8,14 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::fairness::FlowKey;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Attempt, NewMessage, Status};
 use hub_core::time::Timestamp;
 
 use super::index::CachedIndexes;
 use crate::sqlite::changes::ChangeSet;
-use crate::sqlite::command::ArchiveEntry;
+use crate::sqlite::command::{ArchiveEntry, Item};
 use crate::sqlite::compression::CompressedContent;
 use crate::sqlite::table::deliveries::DeliveryRow;
 use crate::sqlite::table::idempotency::{KeyRow, ScopedKey};
@@ -77,24 +78,26 @@ pub(super) struct CachedMessage {
     pub(super) attempts: Vec<Attempt>,
     /// Whether its row in `held` is yet to be deleted.
     pub(super) has_hold_ended: bool,
+    /// Its flow, if that is yet to be written to `message_flows`.
+    pub(super) unwritten_flow: Option<FlowKey>,
 }
 
 impl CachedMessage {
     /// A message that the database does not have yet.
     pub(super) fn new(
         seq: i64,
-        message: NewMessage,
-        compressed: Option<CompressedContent>,
+        Item { message, compressed, flow, .. }: Item,
         delivery: Option<DeliveryRow>,
         has_span: bool,
     ) -> Self {
-        let state = Some(MessageState::new(&message));
+        let state = Some(MessageState::new(&message, flow));
         Self {
             seq,
             accepted: Some(Arc::new(message)),
             compressed,
             has_span,
             state,
+            unwritten_flow: delivery.is_none().then_some(flow),
             delivery,
             ..Self::default()
         }
@@ -141,6 +144,8 @@ impl CachedMessage {
             changes.closed.extend(self.is_delivery_stored.then_some(id));
             self.accepted = None;
         }
+        let flow = self.unwritten_flow.take().filter(|flow| *flow != FlowKey::UNKNOWN);
+        changes.flows.extend(flow.map(|flow| (self.seq, flow)));
         changes.attempts.extend(self.attempts.drain(..).map(|attempt| (id, attempt)));
         changes.ended_holds.extend(std::mem::take(&mut self.has_hold_ended).then_some(id));
         self.is_stored = true;

@@ -1,8 +1,10 @@
 //! The commands of the `messages` group and their replies. Released formats are frozen in `wire`.
 
+mod insert_tagged;
 mod reply;
 mod wire;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +12,7 @@ use hub_core::audit::Record;
 use hub_core::codec::{self, CodecError, Decoded, Envelope, Kind};
 use hub_core::control::ArchiveRow;
 use hub_core::delivery::{Ack, Claim, SettleOutcome, Settlement};
+use hub_core::fairness::{FlowKey, Plan};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::NewMessage;
 use hub_core::port::{BacklogLimits, Erasure, FreeSlots, Take};
@@ -70,6 +73,8 @@ pub enum Command {
         take: Take,
         /// As in [`ClaimDue`].
         aging_interval: Duration,
+        /// Likewise.
+        plan: Option<Plan>,
     },
     /// End messages whose consumers have done the work.
     Ack(Vec<Ack>),
@@ -189,10 +194,12 @@ pub struct Item {
     pub compressed: Option<CompressedContent>,
     /// The claim stamped by the leader if the message got a free delivery slot.
     pub claim: Option<Claim>,
-    /// When the message counts as due, if the leader has put it ahead of others.
+    /// When the message counts as due, if a leader of an earlier version has put it ahead of others.
     pub virtual_time: Option<Timestamp>,
     /// Its own limits, instead of those of the command. Stamped by the leader.
     pub limits: Option<BacklogLimits>,
+    /// Stamped by the leader. Needs the formats of 0.6, unless it is unknown.
+    pub flow: FlowKey,
 }
 
 impl Insert {
@@ -219,7 +226,14 @@ impl Insert {
 
 impl From<NewMessage> for Item {
     fn from(message: NewMessage) -> Self {
-        Self { message, compressed: None, claim: None, virtual_time: None, limits: None }
+        Self {
+            message,
+            compressed: None,
+            claim: None,
+            virtual_time: None,
+            limits: None,
+            flow: FlowKey::UNKNOWN,
+        }
     }
 }
 
@@ -234,9 +248,17 @@ pub struct ClaimDue {
     pub free_slots: Vec<FreeSlots>,
     /// The waiting time that raises a message by one priority; zero disables this, as in version 0.1.
     pub aging_interval: Duration,
+    /// Stamped by the leader, for the targets whose messages cannot go by their due times.
+    pub plans: BTreeMap<ServiceName, Plan>,
 }
 
 impl ClaimDue {
+    /// A request that the leader has not stamped yet.
+    #[must_use]
+    pub const fn new(owner: NodeId, term: u64, free_slots: Vec<FreeSlots>, aging_interval: Duration) -> Self {
+        Self { owner, term, free_slots, aging_interval, plans: BTreeMap::new() }
+    }
+
     /// Whether it has a limit on bytes.
     pub(super) fn limits_bytes(&self) -> bool {
         self.free_slots.iter().any(|want| want.max_bytes < u64::MAX)
@@ -254,6 +276,8 @@ pub struct ClaimOne {
     pub message: MessageId,
     /// How long the claim lasts.
     pub lease: Duration,
+    /// The message stays if its tenant has this many leases.
+    pub tenant_limit: Option<u32>,
 }
 
 /// One pass that ends messages and deletes old data.
@@ -287,6 +311,9 @@ impl codec::Command for Command {
         match self {
             // The lowest version that holds everything, because earlier versions of the program cannot read
             // the others.
+            Self::Insert(insert) if insert.items.iter().any(|item| item.flow != FlowKey::UNKNOWN) => {
+                Envelope { kind: KIND_INSERT, version: 8, flags: 0, body: insert_tagged::encode(insert) }
+            }
             Self::Insert(insert) if insert.has_compressed_content() => {
                 Envelope::required(KIND_INSERT, 7, &wire::InsertV7::of(insert))
             }
@@ -311,6 +338,9 @@ impl codec::Command for Command {
             Self::Cancel(id) => Envelope::required(KIND_CANCEL, 1, &wire::MessageIdV1::of(*id)),
             Self::Replay(id) => Envelope::required(KIND_REPLAY, 1, &wire::MessageIdV1::of(*id)),
             Self::Discard(id) => Envelope::required(KIND_DISCARD, 1, &wire::MessageIdV1::of(*id)),
+            Self::Claim(claim) if !claim.plans.is_empty() => {
+                Envelope::required(KIND_CLAIM, 4, &wire::ClaimDueV4::of(claim))
+            }
             Self::Claim(claim) if claim.limits_bytes() => {
                 Envelope::required(KIND_CLAIM, 3, &wire::ClaimDueV3::of(claim))
             }
@@ -318,12 +348,21 @@ impl codec::Command for Command {
                 Envelope::required(KIND_CLAIM, 1, &wire::ClaimDueV1::of(claim))
             }
             Self::Claim(claim) => Envelope::required(KIND_CLAIM, 2, &wire::ClaimDueV2::of(claim)),
+            Self::ClaimNext(claim) if !claim.plans.is_empty() => {
+                Envelope::required(KIND_CLAIM_NEXT, 3, &wire::ClaimDueV4::of(claim))
+            }
             Self::ClaimNext(claim) if claim.limits_bytes() => {
                 Envelope::required(KIND_CLAIM_NEXT, 2, &wire::ClaimDueV3::of(claim))
             }
             Self::ClaimNext(claim) => Envelope::required(KIND_CLAIM_NEXT, 1, &wire::ClaimDueV2::of(claim)),
+            Self::ClaimOne(claim @ ClaimOne { tenant_limit: Some(limit), .. }) => {
+                Envelope::required(KIND_CLAIM_ONE, 2, &wire::ClaimOneV2::of(claim, *limit))
+            }
             Self::ClaimOne(claim) => Envelope::required(KIND_CLAIM_ONE, 1, &wire::ClaimOneV1::of(claim)),
-            Self::Take { take, aging_interval } => {
+            Self::Take { take, aging_interval, plan: Some(plan) } => {
+                Envelope::required(KIND_TAKE, 2, &wire::TakeV2::of(take, *aging_interval, plan))
+            }
+            Self::Take { take, aging_interval, plan: None } => {
                 Envelope::required(KIND_TAKE, 1, &wire::TakeV1::of(take, *aging_interval))
             }
             Self::ExtendLeases(by) => Envelope::required(KIND_EXTEND_LEASES, 1, &wire::millis(*by)),
@@ -376,6 +415,7 @@ impl codec::Command for Command {
             (KIND_INSERT, 5) => Self::Insert(wire::decode_insert_v5(body)?),
             (KIND_INSERT, 6) => Self::Insert(wire::decode_insert_v6(body)?),
             (KIND_INSERT, 7) => Self::Insert(wire::decode_insert_v7(body)?),
+            (KIND_INSERT, 8) => Self::Insert(insert_tagged::decode(body)?),
             (KIND_CANCEL_UNTRIED, 1) => Self::CancelUntried(wire::decode_message_id(body)?),
             (KIND_CANCEL, 1) => Self::Cancel(wire::decode_message_id(body)?),
             (KIND_REPLAY, 1) => Self::Replay(wire::decode_message_id(body)?),
@@ -383,12 +423,16 @@ impl codec::Command for Command {
             (KIND_CLAIM, 1) => Self::Claim(wire::decode_claim_v1(body)?),
             (KIND_CLAIM, 2) => Self::Claim(wire::decode_claim(body)?),
             (KIND_CLAIM, 3) => Self::Claim(wire::decode_claim_v3(body)?),
+            (KIND_CLAIM, 4) => Self::Claim(wire::decode_claim_v4(body)?),
             (KIND_CLAIM_NEXT, 1) => Self::ClaimNext(wire::decode_claim(body)?),
             (KIND_CLAIM_NEXT, 2) => Self::ClaimNext(wire::decode_claim_v3(body)?),
+            (KIND_CLAIM_NEXT, 3) => Self::ClaimNext(wire::decode_claim_v4(body)?),
             (KIND_CLAIM_ONE, 1) => Self::ClaimOne(wire::decode_claim_one(body)?),
+            (KIND_CLAIM_ONE, 2) => Self::ClaimOne(wire::decode_claim_one_v2(body)?),
             (KIND_SETTLE, 1) => Self::Settle(wire::decode_settle(body)?),
             (KIND_SETTLE, 2) => Self::Settle(wire::decode_settle_v2(body)?),
             (KIND_TAKE, 1) => wire::decode_take(body)?,
+            (KIND_TAKE, 2) => wire::decode_take_v2(body)?,
             (KIND_ACK, 1) => Self::Ack(wire::decode_acks(body)?),
             (KIND_ACK, 2) => Self::Ack(wire::decode_acks_v2(body)?),
             (KIND_EXTEND_LEASES, 1) => Self::ExtendLeases(Duration::from_millis(codec::decode_body(body)?)),
@@ -415,6 +459,9 @@ impl codec::Command for Command {
     fn decoded_size(envelope: &Envelope) -> usize {
         match (envelope.kind, envelope.version) {
             (KIND_INSERT, 7) => envelope.body.len() + wire::original_bytes_of_insert_v7(&envelope.body),
+            (KIND_INSERT, 8) => {
+                envelope.body.len().saturating_add(insert_tagged::original_bytes(&envelope.body))
+            }
             _ => envelope.body.len(),
         }
     }

@@ -8,6 +8,7 @@ use hub_core::audit::Record;
 use hub_core::codec::{CodecError, decode_body};
 use hub_core::control::ArchiveRow;
 use hub_core::delivery::{Ack, AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
+use hub_core::fairness::{FlowKey, Plan, Share};
 use hub_core::id::{InstanceId, MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority};
 use hub_core::port::{BacklogLimits, Erasure, FreeSlots, Take};
@@ -210,9 +211,9 @@ impl InsertV2<Text> {
 
 impl<'a> ItemV1<&'a str> {
     fn of(item: &'a Item) -> Self {
-        // Later versions of the insert add the fields that are left out here. A new field needs such a
-        // version, too.
-        let Item { message, compressed, claim, virtual_time: _, limits: _ } = item;
+        // Later versions of the insert add the fields that are left out here. A new one goes into
+        // `insert_tagged`.
+        let Item { message, compressed, claim, virtual_time: _, limits: _, flow: _ } = item;
         let NewMessage {
             id,
             sender,
@@ -333,7 +334,7 @@ impl ClaimDueV1<Text> {
             Ok(FreeSlots::new(service(&want.target)?, want.count, Duration::from_millis(want.lease_ms)))
         };
         let free_slots = self.free_slots.into_iter().map(want).collect::<Result<_, CodecError>>()?;
-        Ok(ClaimDue { owner: NodeId(self.owner), term: self.term, free_slots, aging_interval })
+        Ok(ClaimDue::new(NodeId(self.owner), self.term, free_slots, aging_interval))
     }
 }
 
@@ -873,14 +874,65 @@ impl<'a> ClaimDueV3<&'a str> {
     }
 }
 
-pub(super) fn decode_claim_v3(bytes: &[u8]) -> Result<ClaimDue, CodecError> {
-    let ClaimDueV3 { claim: ClaimDueV2 { claim, lift_ms }, max_bytes } =
-        decode_body::<ClaimDueV3<Text>>(bytes)?;
-    let mut claim = claim.into_claim(Duration::from_millis(lift_ms))?;
-    for (want, max_bytes) in claim.free_slots.iter_mut().zip(max_bytes) {
-        want.max_bytes = max_bytes;
+impl ClaimDueV3<Text> {
+    fn into_claim(self) -> Result<ClaimDue, CodecError> {
+        let Self { claim: ClaimDueV2 { claim, lift_ms }, max_bytes } = self;
+        let mut claim = claim.into_claim(Duration::from_millis(lift_ms))?;
+        for (want, max_bytes) in claim.free_slots.iter_mut().zip(max_bytes) {
+            want.max_bytes = max_bytes;
+        }
+        Ok(claim)
     }
-    Ok(claim)
+}
+
+pub(super) fn decode_claim_v3(bytes: &[u8]) -> Result<ClaimDue, CodecError> {
+    decode_body::<ClaimDueV3<Text>>(bytes)?.into_claim()
+}
+
+/// The version that added a plan for some of the targets.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ClaimDueV4<S> {
+    claim: ClaimDueV3<S>,
+    plans: Vec<(S, PlanV1)>,
+}
+
+impl<'a> ClaimDueV4<&'a str> {
+    pub(super) fn of(claim: &'a ClaimDue) -> Self {
+        let plans = claim.plans.iter().map(|(target, plan)| (target.as_str(), PlanV1::of(plan)));
+        Self { claim: ClaimDueV3::of(claim), plans: plans.collect() }
+    }
+}
+
+pub(super) fn decode_claim_v4(bytes: &[u8]) -> Result<ClaimDue, CodecError> {
+    let ClaimDueV4 { claim, plans } = decode_body::<ClaimDueV4<Text>>(bytes)?;
+    let plans = plans.into_iter().map(|(target, plan)| Ok((service(&target)?, plan.into_plan()?)));
+    Ok(ClaimDue { plans: plans.collect::<Result<_, CodecError>>()?, ..claim.into_claim()? })
+}
+
+#[derive(Serialize, Deserialize)]
+struct PlanV1 {
+    /// The priority, the flow and the count of each.
+    shares: Vec<(u8, i64, u32)>,
+    tenant_limit: Option<u32>,
+    fills: bool,
+}
+
+impl PlanV1 {
+    fn of(plan: &Plan) -> Self {
+        let shares =
+            plan.shares.iter().map(|share| (share.priority.get(), share.flow.to_stored(), share.count));
+        Self { shares: shares.collect(), tenant_limit: plan.tenant_limit, fills: plan.fills }
+    }
+
+    fn into_plan(self) -> Result<Plan, CodecError> {
+        let share = |(priority, flow, count)| {
+            let priority =
+                Priority::new(priority).ok_or_else(|| CodecError::Body(format!("priority {priority}")))?;
+            Ok(Share { priority, flow: FlowKey::from_stored(flow), count })
+        };
+        let shares = self.shares.into_iter().map(share).collect::<Result<_, CodecError>>()?;
+        Ok(Plan { shares, tenant_limit: self.tenant_limit, fills: self.fills })
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -904,10 +956,35 @@ impl<'a> TakeV1<&'a str> {
     }
 }
 
+impl TakeV1<Text> {
+    fn into_command(self, plan: Option<Plan>) -> Result<Command, CodecError> {
+        let Self { target, count, max_bytes, lease_ms, lift_ms } = self;
+        let take =
+            Take { target: service(&target)?, count, max_bytes, lease: Duration::from_millis(lease_ms) };
+        Ok(Command::Take { take, aging_interval: Duration::from_millis(lift_ms), plan })
+    }
+}
+
 pub(super) fn decode_take(bytes: &[u8]) -> Result<Command, CodecError> {
-    let TakeV1 { target, count, max_bytes, lease_ms, lift_ms } = decode_body::<TakeV1<Text>>(bytes)?;
-    let take = Take { target: service(&target)?, count, max_bytes, lease: Duration::from_millis(lease_ms) };
-    Ok(Command::Take { take, aging_interval: Duration::from_millis(lift_ms) })
+    decode_body::<TakeV1<Text>>(bytes)?.into_command(None)
+}
+
+/// The version that added a plan.
+#[derive(Serialize, Deserialize)]
+pub(super) struct TakeV2<S> {
+    take: TakeV1<S>,
+    plan: PlanV1,
+}
+
+impl<'a> TakeV2<&'a str> {
+    pub(super) fn of(take: &'a Take, aging_interval: Duration, plan: &Plan) -> Self {
+        Self { take: TakeV1::of(take, aging_interval), plan: PlanV1::of(plan) }
+    }
+}
+
+pub(super) fn decode_take_v2(bytes: &[u8]) -> Result<Command, CodecError> {
+    let TakeV2 { take, plan } = decode_body::<TakeV2<Text>>(bytes)?;
+    take.into_command(Some(plan.into_plan()?))
 }
 
 #[derive(Serialize, Deserialize)]
@@ -979,16 +1056,38 @@ impl ClaimOneV1 {
             lease_ms: millis(claim.lease),
         }
     }
+
+    const fn into_claim(self, tenant_limit: Option<u32>) -> ClaimOne {
+        ClaimOne {
+            owner: NodeId(self.owner),
+            term: self.term,
+            message: MessageId(Uuid::from_bytes(self.message)),
+            lease: Duration::from_millis(self.lease_ms),
+            tenant_limit,
+        }
+    }
 }
 
 pub(super) fn decode_claim_one(bytes: &[u8]) -> Result<ClaimOne, CodecError> {
-    let ClaimOneV1 { owner, term, message, lease_ms } = decode_body(bytes)?;
-    Ok(ClaimOne {
-        owner: NodeId(owner),
-        term,
-        message: MessageId(Uuid::from_bytes(message)),
-        lease: Duration::from_millis(lease_ms),
-    })
+    Ok(decode_body::<ClaimOneV1>(bytes)?.into_claim(None))
+}
+
+/// The version that added the limit of the message's tenant.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ClaimOneV2 {
+    claim: ClaimOneV1,
+    tenant_limit: u32,
+}
+
+impl ClaimOneV2 {
+    pub(super) fn of(claim: &ClaimOne, tenant_limit: u32) -> Self {
+        Self { claim: ClaimOneV1::of(claim), tenant_limit }
+    }
+}
+
+pub(super) fn decode_claim_one_v2(bytes: &[u8]) -> Result<ClaimOne, CodecError> {
+    let ClaimOneV2 { claim, tenant_limit } = decode_body(bytes)?;
+    Ok(claim.into_claim(Some(tenant_limit)))
 }
 
 #[derive(Serialize, Deserialize)]

@@ -376,6 +376,7 @@ fn delivery_state(delivery: DeliveryRow) -> DeliveryState {
         priority: _,
         created_at: _,
         bytes: _,
+        flow: _,
     } = delivery;
     let claimed = lease.is_some();
     DeliveryState {

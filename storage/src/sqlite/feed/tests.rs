@@ -64,7 +64,7 @@ fn inserted(term: u64, proposals: &[Submitted<Command>]) -> Effects {
     let mut effects = Effects { term, ..Effects::default() };
     if let Some(claim) = &item.claim {
         let message = item.message.to_message();
-        effects.claimed.push(Claimed { claim: claim.clone(), message, retry_count: 0, last_error: None });
+        effects.claimed.push(Claimed::new(claim.clone(), message));
     }
     effects
 }
@@ -253,7 +253,7 @@ fn claim(number: u8) -> Claim {
 fn granted(request: RequestId, claims: Vec<Claim>) -> Effects {
     Effects {
         term: 1,
-        granted: vec![Grant { request, claims, messages: HashMap::new(), last_errors: HashMap::new() }],
+        granted: vec![Grant { request, claims, messages: HashMap::new(), details: HashMap::new() }],
         ..Effects::default()
     }
 }

@@ -26,6 +26,7 @@ const MIGRATIONS: &[(Applied, Migration)] = &[
     (Applied::AtOpen, migration!("sqlite", "0010_ordering", "0.2.0")),
     (Applied::AtOpen, migration!("sqlite", "0011_key_locks", "0.3.0")),
     (Applied::AtOpen, migration!("sqlite", "0012_compressed_contents", "0.4.0")),
+    (Applied::AtOpen, migration!("sqlite", "0013_flows", "0.5.0")),
 ];
 
 pub(super) const ORDERING_MARK: Migration = migration!("sqlite", "0005_ordering_mark", "0.3.0");

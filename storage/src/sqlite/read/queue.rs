@@ -1,9 +1,11 @@
 //! Reads that the queue and the sweeper make before they propose anything.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use hub_core::delivery::LEASE_EXPIRED_ERROR;
+use hub_core::fairness::{FlowCounts, FlowKey};
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::Attempt;
 use hub_core::port::RetryScope;
@@ -49,6 +51,12 @@ const RETRIES: &str = "SELECT d.id AS id FROM (SELECT 9 AS priority UNION ALL SE
 const UNTRIED: &str = "SELECT max((SELECT d.id FROM deliveries d INDEXED BY deliveries_due \
      WHERE d.target = ?1 AND d.priority = p.column1 AND d.owner IS NULL AND d.due <= ?2 AND d.error_message IS NULL \
      AND (d.expires_at IS NULL OR d.expires_at > ?2) ORDER BY d.due DESC, d.id DESC LIMIT 1)) AS id \
+     FROM (VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9)) p";
+
+/// The same for the flow `?3`.
+const UNTRIED_IN_FLOW: &str = "SELECT max((SELECT d.id FROM deliveries d INDEXED BY deliveries_flow \
+     WHERE d.target = ?1 AND d.priority = p.column1 AND d.flow = ?3 AND d.owner IS NULL AND d.due <= ?2 \
+     AND d.error_message IS NULL AND (d.expires_at IS NULL OR d.expires_at > ?2) ORDER BY d.due DESC, d.id DESC LIMIT 1)) AS id \
      FROM (VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9)) p";
 
 /// Due messages of a target that have had more retries than they may.
@@ -107,15 +115,33 @@ impl Reader {
         }
     }
 
-    /// The newest message of a target that is due at `now` and has not failed yet.
+    /// The claimed messages of each flow of a target. Forces no commit.
+    pub(in crate::sqlite) async fn leases(&self, target: &ServiceName) -> FlowCounts {
+        match &self.writer {
+            Some(writer) => writer.leases(target).await,
+            None => FlowCounts::default(),
+        }
+    }
+
+    /// The targets with a lease that has expired at `now`. Forces no commit.
+    pub(in crate::sqlite) async fn expired_leases(
+        &self,
+        now: Timestamp,
+    ) -> Result<BTreeSet<ServiceName>, DbError> {
+        let Some(writer) = &self.writer else { return Ok(BTreeSet::new()) };
+        Ok(writer.expired_leases(now).await.inspect_err(|error| self.report_damage(error))?.0)
+    }
+
+    /// The newest message of a target, or of one of its flows, that is due at `now` and has not failed yet.
     pub(in crate::sqlite) async fn untried(
         &self,
         target: &ServiceName,
+        flow: Option<FlowKey>,
         now: Timestamp,
     ) -> Result<Option<MessageId>, DbError> {
-        let row = sqlx::query(UNTRIED)
-            .bind(target.as_str())
-            .bind(now.as_millis())
+        let query = |sql| sqlx::query(sql).bind(target.as_str()).bind(now.as_millis());
+        let row = flow
+            .map_or_else(|| query(UNTRIED), |flow| query(UNTRIED_IN_FLOW).bind(flow.to_stored()))
             .fetch_one(&self.up_to_date_pool().await?)
             .await
             .map_err(DbError::sql("looking for a message that has not failed"))?;

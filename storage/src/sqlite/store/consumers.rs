@@ -14,18 +14,26 @@ use hub_core::port::{
     Submitted, Take,
 };
 
-use super::{Store, propose_error, read_error, unexpected_reply};
+use super::{Store, StorePorts, propose_error, read_error, unexpected_reply};
 use crate::sqlite::command::{ClaimOne, Command, GrantedClaim, Reply};
 
 impl Store {
     /// Whether the target may have a due message. Asks the leader only if this node's copy has none.
     async fn has_due(&self, target: &ServiceName, deadline: Instant) -> Result<bool, StoreError> {
         let ports = &self.inner.ports;
-        if ports.feed.take_announcement(target) || ports.reader.has_due(target, ports.clock.now()).await? {
+        if ports.feed.take_announcement(target) || self.has_due_here(target).await? {
             return Ok(true);
         }
         ports.replicator.read_barrier(deadline).await.map_err(read_error)?;
-        Ok(ports.reader.has_due(target, ports.clock.now()).await?)
+        self.has_due_here(target).await
+    }
+
+    async fn has_due_here(&self, target: &ServiceName) -> Result<bool, StoreError> {
+        let StorePorts { reader, feed, clock, .. } = &self.inner.ports;
+        if !reader.has_due(target, clock.now()).await? {
+            return Ok(false);
+        }
+        Ok(!feed.flows.is_held_back(target) || reader.expired_leases(clock.now()).await?.contains(target))
     }
 
     /// Reads the messages of granted leases, and postpones those that are damaged on this node.
@@ -48,7 +56,7 @@ impl Store {
             let claim = grant.claim(NodeId::CONSUMER, 0);
             match messages.remove(&grant.message) {
                 Some(message) => {
-                    claimed.push(Claimed { claim, message, retry_count: grant.retry_count, last_error: None })
+                    claimed.push(Claimed { retry_count: grant.retry_count, ..Claimed::new(claim, message) })
                 }
                 None => damaged.push(self.postpone(claim)),
             }
@@ -68,7 +76,7 @@ impl ConsumerQueue for Store {
             return Ok(Vec::new());
         }
         let ports = &self.inner.ports;
-        let command = Command::Take { take, aging_interval: AGING_INTERVAL };
+        let command = Command::Take { take, aging_interval: AGING_INTERVAL, plan: None };
         let proposed =
             ports.replicator.propose(Submitted { request: ports.ids.request_id(), command }, deadline);
         match proposed.await.map_err(propose_error)?.reply {
@@ -101,6 +109,8 @@ impl ConsumerQueue for Store {
                 term: 0,
                 message,
                 lease: take.lease,
+                // No consumer gets these messages.
+                tenant_limit: None,
             }),
         };
         let proposed = ports.replicator.propose_in_term(term, ids.into_iter().map(claim).collect(), deadline);

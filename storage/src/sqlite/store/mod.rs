@@ -22,7 +22,7 @@ pub use disk::{DiskGuard, DiskLimit};
 use futures::future::join_all;
 use hub_core::control::ArchiveRow;
 use hub_core::delivery::DeadReason;
-use hub_core::fairness::FlowSample;
+use hub_core::fairness::{FlowCounts, FlowSample};
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::message::{
@@ -348,6 +348,10 @@ impl MessageStore for Store {
 
     async fn count_due(&self, target: &ServiceName) -> Result<u64, StoreError> {
         Ok(self.inner.ports.reader.queues(&*self.inner.ports.clock).count_due(target).await?)
+    }
+
+    async fn count_leases(&self, target: &ServiceName) -> Result<FlowCounts, StoreError> {
+        Ok(self.inner.ports.reader.leases(target).await)
     }
 
     async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError> {

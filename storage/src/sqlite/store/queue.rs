@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::future::join_all;
 use hub_core::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
+use hub_core::fairness::TenantKey;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{AGING_INTERVAL, Attempt};
 use hub_core::port::{Claimed, DeliveryQueue, FreeSlots, ProposeError, QueueSignal, StoreError, Submitted};
@@ -13,6 +14,7 @@ use hub_core::time::Timestamp;
 use super::{
     Inner, MAX_COMMAND_BYTES, PROPOSE_BACKOFF, Store, join_results, propose_error, unexpected_reply,
 };
+use crate::sqlite::apply::GrantDetails;
 use crate::sqlite::command::{ClaimDue, ClaimOne, Command, GrantedClaim, Reply, settlement_size};
 use crate::sqlite::feed::PendingClaim;
 
@@ -68,15 +70,22 @@ impl Store {
         let inner = &self.inner;
         let owner = inner.ports.feed.node();
         let mut messages = pending.messages();
-        let mut last_errors = pending.last_errors();
+        let mut details = pending.details();
         let mut claimed = Vec::with_capacity(granted.len());
         let mut damaged = Vec::new();
         for grant in granted {
             let claim = grant.claim(owner, term);
             match messages.remove(&grant.message) {
                 Some(message) => {
-                    let last_error = last_errors.remove(&grant.message);
-                    claimed.push(Claimed { claim, message, retry_count: grant.retry_count, last_error });
+                    let GrantDetails { last_error, flow } =
+                        details.remove(&grant.message).unwrap_or_default();
+                    claimed.push(Claimed {
+                        claim,
+                        message,
+                        retry_count: grant.retry_count,
+                        last_error,
+                        flow,
+                    });
                 }
                 None => damaged.push(self.postpone(claim)),
             }
@@ -118,24 +127,41 @@ impl DeliveryQueue for Store {
     }
 
     async fn claim(&self, free_slots: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
-        self.propose_claim(
-            |owner, term| {
-                Command::Claim(ClaimDue { owner, term, free_slots, aging_interval: AGING_INTERVAL })
-            },
-            deadline,
-        )
-        .await
+        let ports = &self.inner.ports;
+        // An entry would find nothing, unless it ends a lease that counts towards a tenant's limit.
+        let is_held_back = |want: &FreeSlots| ports.feed.flows.is_held_back(&want.target);
+        if !free_slots.is_empty()
+            && free_slots.iter().all(is_held_back)
+            && ports.reader.expired_leases(ports.clock.now()).await?.is_empty()
+        {
+            return Ok(Vec::new());
+        }
+
+        let command = |owner, term| Command::Claim(ClaimDue::new(owner, term, free_slots, AGING_INTERVAL));
+        self.propose_claim(command, deadline).await
     }
 
     async fn claim_untried(
         &self,
         target: &ServiceName,
+        paused_tenant: Option<TenantKey>,
         lease: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
         let ports = &self.inner.ports;
-        let Some(message) = ports.reader.untried(target, ports.clock.now()).await? else { return Ok(None) };
-        let command = |owner, term| Command::ClaimOne(ClaimOne { owner, term, message, lease });
+        let search = ports.feed.flows.probe_search(target, paused_tenant);
+
+        let mut untried = None;
+        for flow in search.flows {
+            untried = ports.reader.untried(target, flow, ports.clock.now()).await?;
+            if untried.is_some() {
+                break;
+            }
+        }
+        let Some(message) = untried.or(search.fallback.map(|(id, _)| id)) else { return Ok(None) };
+
+        let tenant_limit = ports.feed.slots().flow_rules(target).tenant_limit;
+        let command = |owner, term| Command::ClaimOne(ClaimOne { owner, term, message, lease, tenant_limit });
         Ok(self.propose_claim(command, deadline).await?.pop())
     }
 

@@ -1,4 +1,4 @@
-//! The background part of the store: turns leadership into signals, measures queues, releases unused claims,
+//! The background part of the store: turns leadership into signals, lists and measures queues, releases unused claims,
 //! repairs damage, and makes the database file smaller.
 
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::membership::headroom::DiskHeadroom;
-use hub_core::port::Leadership;
+use hub_core::port::{Leadership, StoreError};
 use tokio_util::sync::CancellationToken;
 
 use super::{Inner, StorePorts, scrub};
@@ -45,12 +45,41 @@ impl StoreService {
             watch_leadership(&inner, &stop),
             release_unused_claims(&inner, &stop),
             stop.run_until_cancelled(measure_queues(&inner)),
+            stop.run_until_cancelled(list_flows(&inner)),
             shrink(&inner, &stop),
             stop.run_until_cancelled(inner.ports.feed.freezes.run()),
             scrub::run(&inner, &stop)
         );
         release(&inner, inner.ports.feed.take_unused(), SHUTDOWN_RELEASE_TIMEOUT).await;
     }
+}
+
+/// Tells the schedulers of the messages that have become due without an entry.
+async fn list_flows(inner: &Inner) {
+    let StorePorts { feed, clock, .. } = &inner.ports;
+    loop {
+        let started = clock.instant();
+        if let Err(error) = list_flows_once(inner).await {
+            tracing::debug!(%error, "the targets with due messages could not be read");
+        }
+        feed.flows.schedulers.await_listing(clock.instant().saturating_duration_since(started)).await;
+    }
+}
+
+async fn list_flows_once(inner: &Inner) -> Result<(), StoreError> {
+    let StorePorts { reader, feed, clock, .. } = &inner.ports;
+    let listing = feed.flows.schedulers.begin_listing();
+
+    // A follower makes no plans. It only needs to know whether a limit holds back all flows.
+    let leads = inner.leader_term().is_some();
+    let now = clock.now();
+    let mut targets = reader.first_due().await?;
+    targets
+        .retain(|(target, due)| *due <= now && (leads || feed.slots().flow_rules(target).is_restrictive()));
+
+    let targets = targets.into_iter().map(|(target, _)| target).collect();
+    feed.notify_due(listing.run(&reader.queues(&**clock), targets, now).await);
+    Ok(())
 }
 
 /// Measures the queues of the targets while this node leads.
@@ -63,7 +92,7 @@ async fn measure_queues(inner: &Inner) {
             next = replicator.leadership_changed(current) => current = next,
             () = keep_measuring(inner), if leads => {}
         }
-        feed.fair_queues.clear();
+        feed.rooms.clear();
     }
 }
 
@@ -74,7 +103,7 @@ async fn keep_measuring(inner: &Inner) {
         match reader.counters().await {
             Ok(backlogs) => {
                 let queues = reader.queues(&**clock);
-                feed.fair_queues
+                feed.rooms
                     .measure(&queues, backlogs, *options.backlog.get(), options.scheduled_limit.get())
                     .await;
             }

@@ -1,8 +1,7 @@
 //! Claims the next message of an ordering key in the entry that settles its head. A key then moves on with
 //! each entry, instead of with every second one.
 //!
-//! The claim is for the target, not for the key, so a message of the target that has waited longer goes
-//! first.
+//! The claim is for the target, not for the key, so a message whose turn has come goes first.
 
 use std::time::Instant;
 
@@ -38,7 +37,7 @@ impl Store {
 
         let request = ports.ids.request_id();
         let (owner, free_slots) = (ports.feed.node(), slots.free.clone());
-        let claim = Command::ClaimNext(ClaimDue { owner, term, free_slots, aging_interval: AGING_INTERVAL });
+        let claim = Command::ClaimNext(ClaimDue::new(owner, term, free_slots, AGING_INTERVAL));
         let proposals = vec![
             Submitted { request: ports.ids.request_id(), command: Command::Settle(settlements.clone()) },
             Submitted { request, command: claim },

@@ -1,8 +1,10 @@
 //! The table `deliveries`: one narrow row for each open message that is not held.
 
+use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use hub_core::delivery::AttemptOutcome;
+use hub_core::fairness::{FlowCounts, FlowKey};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, Priority, Status};
 use hub_core::time::Timestamp;
@@ -41,6 +43,7 @@ pub(super) const COLUMNS: &[&str] = &[
     "ordering_key",
     "place",
     "own_due",
+    "flow",
 ];
 
 /// The error message of an attempt whose node did not report the outcome.
@@ -105,6 +108,7 @@ pub(in crate::sqlite) struct DeliveryRow {
     pub(in crate::sqlite) bytes: u64,
     /// `None` without an ordering key.
     pub(in crate::sqlite) position: Option<KeyPosition>,
+    pub(in crate::sqlite) flow: FlowKey,
 }
 
 impl DeliveryRow {
@@ -157,6 +161,7 @@ impl DeliveryRow {
             error,
             bytes: _,
             position,
+            flow,
         } = self;
         let mut sum = Checksum::new();
         sum.bytes(id.0.as_bytes()).int(*seq).text(target.as_str());
@@ -171,6 +176,9 @@ impl DeliveryRow {
         sum.text(error.as_deref().unwrap_or_default());
         if let Some(KeyPosition { key, place, own_due }) = position {
             sum.text(key).int(*place).option(own_due.map(Timestamp::as_millis));
+        }
+        if *flow != FlowKey::UNKNOWN {
+            sum.bytes(b"f").int(flow.to_stored());
         }
         sum.0
     }
@@ -227,6 +235,7 @@ pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<Option<DeliveryRow>, Db
         error: column::optional_text(row, "d.error_message")?,
         bytes: column::unsigned(row, "d.bytes")?,
         position,
+        flow: column::flow(row, "d.flow")?,
     };
     if i64::from(delivery.checksum()) != column::get::<i64>(row, "d.checksum")? {
         return Err(DbError::Corrupt(format!(
@@ -255,6 +264,7 @@ fn bind(query: Query, delivery: &DeliveryRow) -> Query {
         error,
         bytes,
         position,
+        flow,
     } = delivery;
     query
         .bind(blob(*id))
@@ -280,6 +290,7 @@ fn bind(query: Query, delivery: &DeliveryRow) -> Query {
         .bind(position.as_ref().map(|position| Arc::clone(&position.key)))
         .bind(position.as_ref().map(|position| position.place))
         .bind(position.as_ref().and_then(|position| position.own_due).map(Timestamp::as_millis))
+        .bind(flow.to_stored())
 }
 
 pub(in crate::sqlite) async fn upsert(
@@ -340,6 +351,45 @@ pub(in crate::sqlite) async fn waiting(
         .bind(priority.get())
         .bind(Timestamp::MAX.as_millis());
     read_page(connection, query, from, limit).await
+}
+
+/// Like [`waiting`], for one flow.
+pub(in crate::sqlite) async fn waiting_in_flow(
+    connection: &mut SqliteConnection,
+    (target, priority, flow): (&ServiceName, Priority, FlowKey),
+    from: IndexPosition,
+    limit: usize,
+) -> Result<Vec<DeliveryRow>, DbError> {
+    static SELECT: LazyLock<String> = LazyLock::new(|| {
+        format!(
+            "SELECT {} FROM deliveries d INDEXED BY deliveries_flow \
+             WHERE d.target = ? AND d.priority = ? AND d.flow = ? AND d.owner IS NULL AND d.due < ? \
+             AND (d.due, d.id) >= (?, ?) ORDER BY d.due, d.id LIMIT +?",
+            select_all()
+        )
+    });
+    let query = sqlx::query(SELECT.as_str())
+        .bind(target.as_str().to_owned())
+        .bind(priority.get())
+        .bind(flow.to_stored())
+        .bind(Timestamp::MAX.as_millis());
+    read_page(connection, query, from, limit).await
+}
+
+/// Counts the claimed rows of each target and flow.
+pub(in crate::sqlite) async fn count_leases(
+    connection: &mut SqliteConnection,
+) -> Result<HashMap<ServiceName, FlowCounts>, DbError> {
+    const SELECT: &str = "SELECT d.target AS target, d.flow AS flow, count(*) AS count \
+         FROM deliveries d INDEXED BY deliveries_lease WHERE d.owner IS NOT NULL GROUP BY d.target, d.flow";
+    let rows = sqlx::query(SELECT).fetch_all(connection).await.map_err(DbError::sql("counting leases"))?;
+
+    let mut leases = HashMap::<_, FlowCounts>::new();
+    for row in &rows {
+        let counts = leases.entry(column::parse(row, "target")?).or_default();
+        counts.add(column::flow(row, "flow")?, column::unsigned(row, "count")?);
+    }
+    Ok(leases)
 }
 
 /// Reads the claimed rows by the end of their lease.

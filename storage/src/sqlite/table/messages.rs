@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use std::sync::{Arc, LazyLock};
 
 use hub_core::erasure::ERASED_CONTENT;
+use hub_core::fairness::FlowKey;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Extras, Message, NewMessage, Priority, Record, Status};
 use hub_core::time::Timestamp;
@@ -15,7 +16,7 @@ use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
 
-use super::{assignments, compressed_contents, correlation, select_list};
+use super::{assignments, compressed_contents, correlation, message_flows, select_list};
 use crate::sqlite::bulk::{BulkStatement, Query, bind_id};
 use crate::sqlite::checksum::Checksum;
 use crate::sqlite::column::{self, blob};
@@ -400,6 +401,7 @@ pub(in crate::sqlite) async fn erase(
     }
 
     compressed_contents::delete_by_id(connection, id).await.map_err(DbError::sql(during))?;
+    message_flows::delete_by_id(connection, id).await.map_err(DbError::sql(during))?;
     let update = sqlx::query(UPDATE)
         .bind(blob(id))
         .bind(ERASED_CONTENT)
@@ -430,6 +432,8 @@ pub(in crate::sqlite) struct MessageState {
     pub(in crate::sqlite) bytes: u64,
     /// Known in the same cases as `bytes`.
     pub(in crate::sqlite) ordering_key: Option<Arc<str>>,
+    /// Likewise.
+    pub(in crate::sqlite) flow: FlowKey,
 }
 
 /// Selects the columns of a message `m` from which its delivery row is made. None of them is wide.
@@ -439,7 +443,7 @@ pub(in crate::sqlite) fn select_scheduling() -> String {
 }
 
 impl MessageState {
-    pub(in crate::sqlite) fn new(message: &NewMessage) -> Self {
+    pub(in crate::sqlite) fn new(message: &NewMessage, flow: FlowKey) -> Self {
         Self {
             target: message.target.clone(),
             priority: message.priority,
@@ -456,6 +460,7 @@ impl MessageState {
             last_request: None,
             bytes: message.bytes(),
             ordering_key: message.ordering_key.clone(),
+            flow,
         }
     }
 
@@ -463,10 +468,12 @@ impl MessageState {
     pub(in crate::sqlite) fn select() -> String {
         format!(
             "{}, {}, CASE WHEN m.status IN ('held', 'dead_letter') THEN {size} ELSE 0 END AS bytes, \
-             CASE WHEN m.status IN ('held', 'dead_letter') THEN m.ordering_key END AS ordering_key",
+             CASE WHEN m.status IN ('held', 'dead_letter') THEN m.ordering_key END AS ordering_key, \
+             CASE WHEN m.status IN ('held', 'dead_letter') THEN {flow} ELSE 0 END AS flow",
             select_scheduling(),
             select_list("m", STATE_COLUMNS),
-            size = size()
+            size = size(),
+            flow = message_flows::LOOKUP
         )
     }
 
@@ -486,6 +493,7 @@ impl MessageState {
             error: column::optional_text(row, "error_message")?,
             last_request: column::optional_uuid(row, "last_request")?,
             bytes: column::unsigned(row, "bytes")?,
+            flow: column::flow(row, "flow")?,
             ordering_key: column::optional_text(row, "ordering_key")?,
         })
     }

@@ -25,6 +25,7 @@ pub(super) mod idempotency_generations;
 pub(super) mod idempotency_log;
 pub(super) mod key_locks;
 pub(super) mod machine;
+pub(super) mod message_flows;
 pub(super) mod messages;
 pub(super) mod pending_compaction;
 pub(super) mod release_places;
@@ -71,6 +72,7 @@ mod tests {
             ("idempotency", idempotency::COLUMNS.to_vec()),
             ("key_locks", key_locks::COLUMNS.to_vec()),
             ("machine", [&["one"], machine::COLUMNS].concat()),
+            ("message_flows", message_flows::COLUMNS.to_vec()),
             ("messages", messages::columns()),
         ];
         let mut listed: Vec<String> = tables

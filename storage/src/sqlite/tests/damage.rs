@@ -275,8 +275,7 @@ async fn a_repair_makes_damaged_rows_of_open_messages_again() {
     let rebuilt = machine.reader().record(id(2)).await.unwrap().unwrap();
     assert!(rebuilt.status == Status::Pending && rebuilt.error_message.is_some(), "{rebuilt:?}");
     let want = FreeSlots::new("target".parse().unwrap(), 9, Duration::from_secs(20));
-    let claim =
-        ClaimDue { owner: NodeId(1), term: 1, free_slots: vec![want], aging_interval: Duration::ZERO };
+    let claim = ClaimDue::new(NodeId(1), 1, vec![want], Duration::ZERO);
     let commands = vec![Submitted { request: RequestId(Uuid::from_u128(6)), command: Command::Claim(claim) }];
     let now = Timestamp::from_millis(NOW + 1);
     let replies = machine.apply(vec![Entry { index: 6, term: 1, now, commands }], mark(6)).await.unwrap();

@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 
 use hub_core::delivery::Ack;
-use hub_core::fairness::FRONT_OF_QUEUE;
 use hub_core::message::Priority;
 use hub_core::port::Take;
 
@@ -23,7 +22,7 @@ fn send(indexes: RangeInclusive<u64>, change: impl Fn(u64, &mut NewMessage)) -> 
 
 fn take(count: u32) -> Command {
     let take = Take { target: "target".parse().unwrap(), count, max_bytes: u64::MAX, lease: SECOND };
-    Command::Take { take, aging_interval: SECOND }
+    Command::Take { take, aging_interval: SECOND, plan: None }
 }
 
 fn ack(ids: &[MessageId]) -> Command {
@@ -153,7 +152,7 @@ async fn a_damaged_row_stops_the_node_when_it_looks_for_due_messages() {
 async fn heads_that_go_to_the_front_get_the_same_order_on_a_node_that_has_restarted() {
     let to_front = |index, key: &str| {
         let message = NewMessage { ordering_key: Some(key.into()), ..message(index) };
-        let item = Item { virtual_time: Some(FRONT_OF_QUEUE), ..message.into() };
+        let item = Item { virtual_time: Some(Timestamp::EPOCH), ..message.into() };
         Command::Insert(Insert::new(vec![item], false, BacklogLimits::NONE))
     };
 

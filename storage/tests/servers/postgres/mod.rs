@@ -10,6 +10,7 @@ mod connections;
 mod control_copy;
 mod encoding;
 mod faults;
+mod flows;
 mod harness;
 mod markers;
 mod migrations;

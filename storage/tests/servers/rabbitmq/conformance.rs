@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::{StreamExt, stream};
 use hub_core::delivery::Settlement;
+use hub_core::fairness::TenantKey;
 use hub_core::id::ServiceName;
 use hub_core::port::{Claimed, Clock, DeliveryQueue, FreeSlots, QueueSignal, StoreError};
 use hub_core::time::Timestamp;
 use hub_storage::rabbitmq::internals::QueueState;
-use hub_storage::rabbitmq::{Prefix, Queue};
+use hub_storage::rabbitmq::{OutboxStore, Prefix, Queue};
 use hub_storage::suite::{
     self, BACKLOG, Harness, INSTALL_MANUAL_CLOCK, ManualClock, RealClock, database_clock_hook,
     make_partitions,
@@ -31,6 +32,7 @@ const AWAIT_LEASE_SCAN: &str =
 struct WaitingQueue {
     queue: Queue,
     state: QueueState,
+    rows: Box<dyn OutboxStore>,
     database: Mutex<PgConnection>,
 }
 
@@ -40,9 +42,18 @@ impl WaitingQueue {
         query.fetch_one(&mut *self.database.lock().await).await.unwrap().get(0)
     }
 
-    /// Waits until all claimable messages have arrived.
-    async fn wait_for_arrival(&self, target: &ServiceName, until: Instant) {
-        while self.claimable(target).await > i64::from(self.state.prefetched(target)) {
+    /// Waits until all claimable messages have arrived, unless they do not go through the broker.
+    async fn wait_for_arrival(&self, want: &FreeSlots, until: Instant) -> Result<(), StoreError> {
+        let target = &want.target;
+        loop {
+            // This registers interest in the target without claiming anything.
+            self.queue.claim(vec![FreeSlots { count: 0, ..want.clone() }], until).await?;
+
+            if self.rows.bypasses_broker(target)
+                || self.claimable(target).await <= i64::from(self.state.prefetched(target))
+            {
+                return Ok(());
+            }
             assert!(RealClock.instant() < until, "messages of {target} never came through the broker");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -56,11 +67,10 @@ impl DeliveryQueue for WaitingQueue {
     }
 
     async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
-        // This detects expired leases and registers interest in the target without claiming anything.
+        // This detects expired leases.
         self.queue.due().await?;
         for want in &wants {
-            self.queue.claim(vec![FreeSlots { count: 0, ..want.clone() }], deadline).await?;
-            self.wait_for_arrival(&want.target, deadline).await;
+            self.wait_for_arrival(want, deadline).await?;
         }
         let mut claimed = self.queue.claim(wants.clone(), deadline).await?;
         // The id of a message that has ended meanwhile may have passed for one that is still in transit.
@@ -69,8 +79,11 @@ impl DeliveryQueue for WaitingQueue {
             let count = |claimed: &[Claimed]| {
                 claimed.iter().filter(|one| one.message.target == want.target).count() as u32
             };
-            while count(&claimed) < want.count && self.claimable(&want.target).await > 0 {
-                self.wait_for_arrival(&want.target, deadline).await;
+            while count(&claimed) < want.count
+                && !self.rows.bypasses_broker(&want.target)
+                && self.claimable(&want.target).await > 0
+            {
+                self.wait_for_arrival(&want, deadline).await?;
                 let rest = FreeSlots { count: want.count - count(&claimed), ..want.clone() };
                 claimed.extend(self.queue.claim(vec![rest], deadline).await?);
             }
@@ -81,10 +94,11 @@ impl DeliveryQueue for WaitingQueue {
     async fn claim_untried(
         &self,
         target: &ServiceName,
+        paused_tenant: Option<TenantKey>,
         lease: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
-        self.queue.claim_untried(target, lease, deadline).await
+        self.queue.claim_untried(target, paused_tenant, lease, deadline).await
     }
 
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError> {
@@ -114,6 +128,7 @@ async fn run_case(number: usize, tables: &str, broker: &str, case: &suite::Case)
     let queue = WaitingQueue {
         queue: hub.queue.clone(),
         state: hub.state.clone(),
+        rows: Box::new(hub.store.clone()),
         database: Mutex::new(connect().await),
     };
     assert_eq!(clock.now().as_millis(), 1_800_000_000_000, "where the database's clock stands");

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use hub_core::breaker::{CallPermit, CallSample, CallSubject, CallTicket};
 use hub_core::concurrency::{LoadSignal, Ticket};
 use hub_core::delivery::{Evidence, Recurrence};
+use hub_core::fairness::TenantCall;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::outlier::InstanceCall;
 use hub_core::registry::Service;
@@ -46,21 +47,24 @@ pub(super) struct InFlight {
 
 /// What a call has shown besides its [`CallSample`].
 #[derive(Clone, Copy, Debug)]
-pub struct CallDetails {
+pub struct CallDetails<'a> {
     /// What it proves about its instance.
     pub at_instance: Evidence,
     /// What it says about the target's load.
     pub load: LoadSignal,
     /// See [`CallContext::awaits_earlier_call`](hub_core::breaker::CallContext::awaits_earlier_call).
     pub awaits_earlier_call: bool,
+    /// Set if its message has a tenant.
+    pub tenant: Option<TenantCall<'a>>,
 }
 
-impl CallDetails {
+impl CallDetails<'_> {
     const fn of(call: &CallSample) -> Self {
         Self {
             at_instance: call.evidence.at_instance(),
             load: LoadSignal::Unknown,
             awaits_earlier_call: false,
+            tenant: None,
         }
     }
 }
@@ -117,7 +121,7 @@ impl CallGuard {
     }
 
     /// The same, with all that the call has shown.
-    pub fn finish_with(mut self, call: &CallSample, details: CallDetails) -> Option<Timestamp> {
+    pub fn finish_with(mut self, call: &CallSample, details: CallDetails<'_>) -> Option<Timestamp> {
         let in_flight = self.in_flight.take()?;
         self.shared.finish(&self.service, &in_flight, self.instance_call.get(), call, details)
     }

@@ -1,25 +1,29 @@
 //! What this node observes of each target, and whether it may call it now. Every delivery comes here twice,
 //! so nothing here waits, and nothing is reported while there are no failures.
 
+use std::cmp;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use hub_core::breaker::{
-    CallContext, CallPermit, CallSample, Config, Gate, LocalBreaker, NextReport, Phase, ProbeOutcome, Record,
-    Refused, Report,
+    CallContext, CallPermit, CallSample, Config, Gate, LocalBreaker, Mode, NextReport, Phase, ProbeOutcome,
+    Record, Refused, Report,
 };
 use hub_core::concurrency::{Bounds, HandlerTime, Limiter, LoadSignal};
 use hub_core::control::State;
 use hub_core::delivery::{Evidence, RetryBudget};
+use hub_core::fairness::{Attribution, TenantKey, TenantPauses};
 use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::outlier::{
     Cooldown, EjectionChange, InstanceCall, InstanceLoad, OutlierDetector, PickOptions, random_instance,
 };
 use hub_core::port::{BreakerView, Clock, LiveBreaker};
 use hub_core::registry::{Instance, Service};
+use hub_core::stats::PausedTenants;
 use hub_core::time::Timestamp;
+use imbl::OrdSet;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -49,6 +53,8 @@ pub struct ConcurrencyLimit {
     pub is_ramping_up: bool,
     /// Whether its calls have been timing out, too few of them for a verdict.
     pub is_silent: bool,
+    /// Whether this node has paused any of its tenants.
+    pub has_paused_tenants: bool,
     /// A call that takes longer than this is stalled.
     pub stall_after: Duration,
 }
@@ -92,6 +98,7 @@ pub(super) struct Target {
     pub(super) local: LocalBreaker,
     /// The state of its instances.
     outliers: OutlierDetector,
+    pauses: TenantPauses,
     /// Whether it had several instances.
     has_multiple_instances: bool,
     /// The last epoch of the record that was applied, and the epoch of the latest override that resumed
@@ -124,6 +131,7 @@ impl Target {
             registered_at,
             local,
             outliers,
+            pauses: TenantPauses::default(),
             has_multiple_instances: false,
             epoch: 0,
             resumed_epoch: 0,
@@ -141,7 +149,7 @@ impl Target {
         &self,
         call: &CallSample,
         permit: CallPermit,
-        details: CallDetails,
+        details: CallDetails<'_>,
         context: &TargetContext<'_>,
     ) -> Evidence {
         let is_shared = context.nodes > 1 && !matches!(permit, CallPermit::Probe { .. });
@@ -169,6 +177,8 @@ impl Target {
         if self.local.sync(record, now) {
             self.outliers.expedite_trials(now);
             self.limiter.restart(1);
+            // The outage may have caused the failures of the paused tenants.
+            self.pauses = TenantPauses::default();
         }
         if let Some(record) = record.filter(|record| record.epoch != self.epoch) {
             self.epoch = record.epoch;
@@ -176,6 +186,10 @@ impl Target {
             if self.resumed_epoch != resumed_epoch {
                 self.resumed_epoch = resumed_epoch;
                 self.outliers.end_cooldowns();
+                self.pauses = TenantPauses::default();
+            }
+            if delivers_everything(record) {
+                self.pauses = TenantPauses::default();
             }
         }
         let Some(service) = service else { return };
@@ -337,6 +351,38 @@ impl Handle {
         self.0.with(service, |_, target, context| target.outliers.cooldown(service, context.now))
     }
 
+    /// The tenants of a target that this node has paused.
+    #[must_use]
+    pub fn paused_tenants(&self, service: &ServiceName) -> OrdSet<TenantKey> {
+        self.with_pauses(service, |pauses| pauses.paused().clone()).unwrap_or_default()
+    }
+
+    /// The same for all targets, by name.
+    #[must_use]
+    pub fn list_paused_tenants(&self) -> PausedTenants {
+        let table = self.0.table.lock();
+        let paused = table.targets.iter().filter(|(_, target)| !target.pauses.paused().is_empty());
+        paused.map(|(name, target)| (name.clone(), target.pauses.list())).collect()
+    }
+
+    /// Runs `action` on the pauses of a target; `None` if this node has not called it.
+    pub fn with_pauses<T>(
+        &self,
+        service: &ServiceName,
+        action: impl FnOnce(&mut TenantPauses) -> T,
+    ) -> Option<T> {
+        self.0.table.lock().targets.get_mut(service).map(|target| action(&mut target.pauses))
+    }
+
+    /// See [`TenantPauses::expire`].
+    pub fn expire_pauses(&self) {
+        let state = self.0.registry.borrow();
+        for (name, target) in &mut self.0.table.lock().targets {
+            let context = self.0.context(&state, name);
+            target.pauses.expire(&context.config, context.now);
+        }
+    }
+
     /// Waits until a target that was held back may be called, as far as this node can tell.
     pub async fn unblocked(&self) {
         self.0.unblocked.notified().await;
@@ -474,6 +520,7 @@ impl Shared {
             max,
             is_ramping_up: target.limiter.is_ramping_up(),
             is_silent: missing_timeouts.is_some(),
+            has_paused_tenants: !target.pauses.paused().is_empty(),
             stall_after,
         }
     }
@@ -485,7 +532,7 @@ impl Shared {
         in_flight: &InFlight,
         instance_call: Option<&InstanceCall>,
         call: &CallSample,
-        details: CallDetails,
+        details: CallDetails<'_>,
     ) -> Option<Timestamp> {
         let state = self.registry.borrow();
         let context = self.context(&state, service);
@@ -497,6 +544,15 @@ impl Shared {
             return None;
         }
         target.sync(context.record, registered, context.now);
+
+        let permit = in_flight.started.permit;
+        let paused_before = target.pauses.paused().len();
+        let tenant = details.tenant.as_ref().filter(|_| !context.record.is_some_and(delivers_everything));
+        let attribution = target.pauses.record(tenant, call.evidence, &context.config, context.now);
+        let pause_change = target.pauses.paused().len().cmp(&paused_before);
+        // A probe needs a result, whoever its tenant is.
+        let attribution = if permit == CallPermit::Normal { attribution } else { Attribution::Service };
+        let details = attributed(details, attribution);
 
         let DeliveryEffects { has_healthy_instance, load_signal, transition } =
             finish_at_instance(target, registered.zip(instance_call), call, details, &context);
@@ -513,7 +569,7 @@ impl Shared {
             target.budget.first_attempt(self.nanos());
         }
 
-        let evidence = target.weigh(call, in_flight.started.permit, details, &context);
+        let evidence = attribution.for_breaker(target.weigh(call, permit, details, &context));
         // While another instance works, the service does not wait for the one that asked for a cooldown.
         let call = &CallSample {
             evidence,
@@ -523,7 +579,7 @@ impl Shared {
         let call_context = CallContext {
             has_healthy_instance,
             awaits_earlier_call: details.awaits_earlier_call,
-            is_timeout: details.load == LoadSignal::TimedOut,
+            is_timeout: details.load == LoadSignal::TimedOut && attribution != Attribution::Tenant,
             time_to_success: target.time_to_success(details.load, &context),
             has_peers: context.nodes > 1 && in_flight.limiter_ticket.is_some(),
         };
@@ -534,13 +590,13 @@ impl Shared {
             Some(false) => target.vote_changed_at = None,
             None => {}
         }
-        let permit = in_flight.started.permit;
         let whose = (service, context.record);
         let others_first =
             target.local.failed_probe_retry_at(permit, call, whose, context.defaults, context.now);
         drop((table, state));
 
         log_transition(service, instance_call, transition);
+        log_pause(service, details, pause_change);
         if let Some((_, outcome)) = finished.probe_outcome {
             self.metrics.probed(outcome);
         }
@@ -679,12 +735,43 @@ struct DeliveryEffects {
     transition: Option<EjectionChange>,
 }
 
+/// Whether an operator has asked that no failure holds back any message.
+const fn delivers_everything(record: &Record) -> bool {
+    matches!(record.mode, Mode::ForcedClosed | Mode::Observe)
+}
+
+/// Keeps a tenant's own failure from its instance and, if it was a trial, from the adaptive limit. The calls
+/// that began before the pause still count for the limit: it may be what has made them fail.
+fn attributed(details: CallDetails<'_>, attribution: Attribution) -> CallDetails<'_> {
+    let is_failed_trial =
+        attribution == Attribution::Tenant && details.tenant.is_some_and(|call| call.is_trial);
+    CallDetails {
+        at_instance: attribution.for_instance(details.at_instance),
+        load: if is_failed_trial { LoadSignal::Unknown } else { details.load },
+        ..details
+    }
+}
+
+/// `change`: how the number of paused tenants compares with that before the call.
+fn log_pause(service: &ServiceName, details: CallDetails<'_>, change: cmp::Ordering) {
+    let Some(tenant) = details.tenant.map(|call| call.name) else { return };
+    match change {
+        cmp::Ordering::Greater => {
+            tracing::info!(%service, tenant, "the messages of a tenant keep failing, so it is paused")
+        }
+        cmp::Ordering::Less => {
+            tracing::info!(%service, tenant, "a paused tenant has had a success, and is resumed")
+        }
+        cmp::Ordering::Equal => {}
+    }
+}
+
 /// Records a finished delivery at the chosen instance.
 fn finish_at_instance(
     target: &mut Target,
     called: Option<(&Service, &InstanceCall)>,
     call: &CallSample,
-    details: CallDetails,
+    details: CallDetails<'_>,
     context: &TargetContext<'_>,
 ) -> DeliveryEffects {
     let Some((service, instance_call)) = called else {

@@ -10,6 +10,7 @@ use hub_core::delivery::{
     Admission, AttemptOutcome, AttemptResult, Claim, DeadReason, Deferral, Evidence, Outcome, RetryState,
     SettleOutcome, Settlement, TargetResponse, TransportError, Unreadable, retry_before_expiry,
 };
+use hub_core::fairness::{TenantCall, TenantOutcome};
 use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::message::{Attempt, reply_text};
 use hub_core::outlier::{Cooldown, CooldownCause, InstanceLoad};
@@ -73,6 +74,8 @@ struct PreparedAttempt {
     instance: Instance,
     timeout: Duration,
     started_at: Timestamp,
+    /// Whether its tenant is paused.
+    is_trial: bool,
     /// The span of the attempt, if there is a trace collector. It ends when this is dropped.
     span: Option<Arc<dyn Span>>,
 }
@@ -81,13 +84,18 @@ impl AttemptRunner {
     /// Attempts one claimed message and passes the result to the settler. The slot is free as soon as the
     /// target has answered. `load` is how much of the target's limit is in use.
     pub(super) async fn run(self: Arc<Self>, claimed: Claimed, slot: SlotGuard, load: u16) {
-        let mut settlement = match self.prepare(&claimed, &slot) {
+        let was_paused = self.is_tenant_paused(&claimed);
+        let mut settlement = match self.prepare(&claimed, &slot, was_paused) {
             Ok((prepared, mut guard)) => {
                 guard.count_towards_limit(&prepared.service, load);
                 self.attempt(&claimed, &slot, prepared, guard).await
             }
-            Err(NotStarted::Expired) => Settlement::without_attempt(claimed.claim, SettleOutcome::Expired),
-            Err(NotStarted::Exhausted) => self.exhaust(claimed.claim, slot.target(), claimed.last_error),
+            Err(NotStarted::Expired) => {
+                Settlement::without_attempt(claimed.claim.clone(), SettleOutcome::Expired)
+            }
+            Err(NotStarted::Exhausted) => {
+                self.exhaust(claimed.claim.clone(), slot.target(), claimed.last_error.clone())
+            }
             Err(NotStarted::Withheld(settlement)) => {
                 self.shared.limiter.release(slot.target(), 1);
                 *settlement
@@ -95,7 +103,7 @@ impl AttemptRunner {
             Err(NotStarted::Released) => {
                 self.shared.limiter.release(slot.target(), 1);
                 self.metrics.released.inc();
-                Settlement::without_attempt(claimed.claim, SettleOutcome::Released)
+                Settlement::without_attempt(claimed.claim.clone(), SettleOutcome::Released)
             }
         };
         drop(slot);
@@ -103,8 +111,28 @@ impl AttemptRunner {
         let message = &claimed.message;
         // The consumer of a deferred message cannot nack or extend before the deferral is stored.
         let is_deferred = matches!(settlement.outcome, SettleOutcome::Extend { .. });
-        settlement.urgent = is_deferred || message.ordering_key.is_some() || message.keeps_reply();
+        settlement.urgent = is_deferred
+            || message.ordering_key.is_some()
+            || message.keeps_reply()
+            || self.is_tenant_limited(&claimed);
         self.submit(settlement);
+
+        // The next trial needs its time, or the tenant's other messages may go.
+        if was_paused || self.is_tenant_paused(&claimed) {
+            self.shared.poll_now();
+        }
+    }
+
+    fn is_tenant_paused(&self, claimed: &Claimed) -> bool {
+        let is_paused =
+            |tenant| self.shared.breakers.paused_tenants(&claimed.message.target).contains(&tenant);
+        claimed.flow.tenant().is_some_and(is_paused)
+    }
+
+    /// Whether the next message of its tenant may be waiting for this lease to end.
+    fn is_tenant_limited(&self, claimed: &Claimed) -> bool {
+        let has_limit = |service: Arc<Service>| service.delivery.tenant_concurrency.is_some();
+        claimed.flow.tenant().is_some() && self.shared.service(&claimed.message.target).is_some_and(has_limit)
     }
 
     /// Makes a message a dead letter without another attempt, because its consumer's leases have used up its
@@ -132,6 +160,7 @@ impl AttemptRunner {
         &self,
         claimed: &Claimed,
         slot: &SlotGuard,
+        is_trial: bool,
     ) -> Result<(PreparedAttempt, CallGuard), NotStarted> {
         let now = self.shared.clock.now();
         if claimed.message.expires_at.is_some_and(|end| end <= now) {
@@ -160,14 +189,17 @@ impl AttemptRunner {
         if claimed.claim.lease_end.since(now) < timeout {
             return Err(NotStarted::Released);
         }
-        // Like a retry, a test adds nothing to the budget of retries, and is not the trial of an instance.
-        let is_retry =
-            claimed.retry_count > 0 || claimed.last_error.is_some() || claimed.message.id.is_test();
+        // Like a retry, a test or the trial of a tenant adds nothing to the budget of retries, and is not the
+        // trial of an instance.
+        let is_retry = claimed.retry_count > 0
+            || claimed.last_error.is_some()
+            || claimed.message.id.is_test()
+            || is_trial;
         let guard = self.shared.breakers.try_acquire(&service, is_retry).ok_or(NotStarted::Released)?;
         let timeout = guard.deadline().map_or(timeout, |end| end.since(now).min(timeout));
         let instance = self.choose_instance(&service, claimed, &guard).ok_or(NotStarted::Released)?;
         let span = self.tracer.as_deref().map(|tracer| span(tracer, claimed));
-        Ok((PreparedAttempt { service, instance, timeout, started_at: now, span }, guard))
+        Ok((PreparedAttempt { service, instance, timeout, started_at: now, is_trial, span }, guard))
     }
 
     fn allowed_retries(&self, claimed: &Claimed, service: &Service) -> u32 {
@@ -201,7 +233,9 @@ impl AttemptRunner {
         // But if the test is the breaker's probe, it reports its end: otherwise, the probe would seem to have
         // been cut off.
         let guard = Some(guard).filter(|guard| counts || guard.deadline().is_some());
-        let mut instance_guard = counts.then(|| InstanceGuard::start(slot, prepared.instance.id.clone()));
+        // A paused tenant's call that hangs must not make its instance look unresponsive.
+        let mut instance_guard =
+            (counts && !prepared.is_trial).then(|| InstanceGuard::start(slot, prepared.instance.id.clone()));
         self.metrics.in_flight.inc();
         let sent_at = self.shared.clock.instant();
         let (result, maybe_sent) = self.call(claimed, &prepared).await;
@@ -343,11 +377,7 @@ impl AttemptRunner {
         guard: &CallGuard,
         now: Timestamp,
     ) -> AttemptResult {
-        let subject = CallSubject {
-            id: claimed.message.id.0,
-            created_at: claimed.message.created_at,
-            is_repeat: claimed.last_error == classified.error,
-        };
+        let subject = call_subject(claimed, &classified);
         // The count of retries may stand still, so the backoff grows with the attempts.
         let step = claimed.claim.attempt.saturating_sub(1);
         let backoff_end =
@@ -435,8 +465,10 @@ impl AttemptRunner {
         } else {
             LoadSignal::new(&target_response, call.evidence, took)
         };
+        let tenant =
+            is_counted.then(|| tenant_call(claimed, &prepared, &target_response, &classified)).flatten();
         let details =
-            CallDetails { at_instance: evidence(classified.at_instance), load, awaits_earlier_call };
+            CallDetails { at_instance: evidence(classified.at_instance), load, awaits_earlier_call, tenant };
         let after_others = guard.and_then(|guard| guard.finish_with(&call, details));
         if !is_test {
             self.apply_cooldown(&prepared, &classified, now);
@@ -510,16 +542,17 @@ impl AttemptRunner {
     /// that time.
     fn retry_time(
         &self,
-        Claimed { message, .. }: &Claimed,
+        claimed @ Claimed { message, .. }: &Claimed,
         service: &Service,
         classified: &AttemptResult,
         mut at: Timestamp,
         is_requested: bool,
         now: Timestamp,
     ) -> Timestamp {
-        // The budget protects a target that fails. Messages that it declines would use it up, and delay the
-        // retries of others.
-        if classified.attempt != AttemptOutcome::HubFault && !classified.is_declined() {
+        // The budget protects a target that fails. Messages that it declines, or those of a paused tenant,
+        // would use it up, and delay the retries of others.
+        let is_exempt = classified.is_declined() || self.is_tenant_paused(claimed);
+        if classified.attempt != AttemptOutcome::HubFault && !is_exempt {
             at = at.max(now.plus(self.shared.breakers.reserve_retry(service)));
         }
         if !is_requested {
@@ -558,6 +591,31 @@ impl AttemptRunner {
         let number = claimed.claim.attempt;
         attempt_record((number, self.node), prepared.instance.id, prepared.started_at, outcome, result, took)
     }
+}
+
+fn call_subject(claimed: &Claimed, classified: &AttemptResult) -> CallSubject {
+    CallSubject {
+        id: claimed.message.id.0,
+        created_at: claimed.message.created_at,
+        is_repeat: claimed.last_error == classified.error,
+    }
+}
+
+/// `None` if the store knows of no tenant, and so could not skip its messages.
+fn tenant_call<'a>(
+    claimed: &'a Claimed,
+    prepared: &'a PreparedAttempt,
+    response: &TargetResponse,
+    classified: &AttemptResult,
+) -> Option<TenantCall<'a>> {
+    Some(TenantCall {
+        tenant: claimed.flow.tenant()?,
+        name: claimed.message.tenant()?,
+        subject: call_subject(claimed, classified),
+        instance: &prepared.instance.id,
+        is_trial: prepared.is_trial,
+        outcome: TenantOutcome::new(response, classified),
+    })
 }
 
 fn span(tracer: &dyn Tracer, claimed: &Claimed) -> Arc<dyn Span> {

@@ -11,6 +11,7 @@ use hub_core::breaker::{CallPermit, Gate};
 use hub_core::concurrency::Bottleneck;
 use hub_core::control::State;
 use hub_core::delivery::Admission;
+use hub_core::fairness::TenantKey;
 use hub_core::id::ServiceName;
 use hub_core::limit::{DemandResult, LimitRequest};
 use hub_core::port::{CacheError, Claimed, DeliveryQueue, FreeSlots, QueueSignal, SharedCache, StoreError};
@@ -43,6 +44,8 @@ const STALL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest and the shortest sleep of the loop.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 const MIN_SLEEP: Duration = Duration::from_millis(1);
+/// The trials of paused tenants may hang, so they get one in this many of a target's slots.
+const SLOTS_PER_TRIAL: u16 = 10;
 /// Maximum number of messages in one claim.
 const MAX_CLAIM_SIZE: u32 = 1_000;
 /// The bounds of the bytes in one claim. All targets share it, so large messages must not make it slow.
@@ -59,6 +62,20 @@ struct ClaimPart {
     load: u32,
     /// Why it does not ask for more.
     bottleneck: Option<Bottleneck>,
+}
+
+impl ClaimPart {
+    /// Splits off one slot, if it has any.
+    fn split(&mut self) -> Option<Self> {
+        let slots = self.slots.split()?;
+        self.want.count -= 1;
+        Some(Self {
+            want: FreeSlots { count: 1, ..self.want.clone() },
+            slots,
+            load: self.load,
+            bottleneck: None,
+        })
+    }
 }
 
 /// The result of a call to the queue or the cache.
@@ -151,6 +168,7 @@ impl Engine {
                 () = drain.cancelled(), if !draining => {}
                 _ = samples.tick() => {
                     shared.table.lock().reclaim_all(shared.clock.instant());
+                    shared.breakers.expire_pauses();
                     self.sampler.sample(&shared, &self.runner.metrics, &self.runner.stats);
                 }
                 Some(completion) = self.calls.next(), if !self.calls.is_empty() => self.on_completion(completion),
@@ -215,7 +233,7 @@ impl Engine {
     /// was in progress.
     fn start(&self, claimed: Claimed, mut slot: SlotGuard, claimed_load: u32) {
         if self.shared.is_delivering() {
-            let load = u16::try_from(slot.assign(&claimed.message).max(claimed_load)).unwrap_or(u16::MAX);
+            let load = u16::try_from(slot.assign(&claimed).max(claimed_load)).unwrap_or(u16::MAX);
             self.attempts.spawn(Arc::clone(&self.runner).run(claimed, slot, load));
         } else {
             self.runner.release(claimed);
@@ -412,18 +430,22 @@ impl Engine {
         );
     }
 
-    /// Claims one message that has not failed yet or, if there is none, the next in order.
-    fn claim_probe(&self, part: ClaimPart) {
+    /// Claims one message that shows whether the target works, or whether a paused tenant does.
+    fn claim_one(&self, part: ClaimPart, allowance: Allowance, trial: Option<TenantKey>) {
         let want = part.want.clone();
-        let queue = Arc::clone(&self.queue);
+        let (queue, shared) = (Arc::clone(&self.queue), Arc::clone(&self.shared));
         let deadline = self.shared.clock.instant() + QUEUE_TIMEOUT;
         self.calls.push(
             async move {
-                let result = match queue.claim_untried(&want.target, want.lease, deadline).await {
-                    Ok(Some(claimed)) => Ok(vec![claimed]),
-                    Ok(None) => queue.claim(vec![want], deadline).await,
-                    Err(error) => Err(error),
-                };
+                let result = claim_probe_or_trial(&*queue, &want, allowance, trial, deadline).await;
+                let is_for = |tenant| result.iter().flatten().any(|one| one.flow.tenant() == Some(tenant));
+                if let Some(tenant) = trial.filter(|tenant| !is_for(*tenant)) {
+                    shared
+                        .breakers
+                        .with_pauses(&want.target, |pauses| pauses.cancel_trial(tenant, shared.clock.now()));
+                    // The claim says nothing about the messages of the other tenants.
+                    shared.set_waiting(want.target);
+                }
                 if result.is_err() {
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
@@ -524,15 +546,34 @@ impl Engine {
             remaining -= count;
             let slots = SlotGuard::new(Arc::clone(&self.shared), target.clone(), count);
             let want = FreeSlots { target: target.clone(), count, lease: Shared::lease(&service), max_bytes };
-            let part = ClaimPart { want, slots, load, bottleneck };
-            if allowance == Allowance::Probe {
-                self.claim_probe(part);
+            let mut part = ClaimPart { want, slots, load, bottleneck };
+            let trial = self.begin_trial(&service, limit, now);
+            if allowance == Allowance::Probe || (trial.is_some() && count == 1) {
+                self.claim_one(part, allowance, trial);
             } else {
+                if let Some(first) = trial.and_then(|_| part.split()) {
+                    self.claim_one(first, allowance, trial);
+                }
                 parts.push(part);
             }
             self.last_served = Some(target);
         }
         (parts, retry_at)
+    }
+
+    /// The paused tenant whose trial is due, if any. Makes sure that the loop looks again at the next one.
+    fn begin_trial(&self, service: &Service, limit: ConcurrencyLimit, now: Timestamp) -> Option<TenantKey> {
+        if !limit.has_paused_tenants {
+            return None;
+        }
+
+        let max_trials = usize::from(limit.max / SLOTS_PER_TRIAL).max(1);
+        self.shared.breakers.with_pauses(&service.name, |pauses| {
+            if let Some(at) = pauses.next_trial_at(now) {
+                self.shared.due_at(at);
+            }
+            pauses.begin_trial(max_trials, Shared::lease(service), now)
+        })?
     }
 
     /// Returns what the target's breaker lets through, and how many deliveries at a time. Requests a probe if
@@ -596,6 +637,29 @@ impl Parked {
         self.last_state = state;
         !is_same
     }
+}
+
+/// A probe is a message that has not failed yet or, if there is none, the next in order. A paused tenant's
+/// message is the probe only if no other is due.
+async fn claim_probe_or_trial(
+    queue: &dyn DeliveryQueue,
+    want: &FreeSlots,
+    allowance: Allowance,
+    trial: Option<TenantKey>,
+    deadline: Instant,
+) -> Result<Vec<Claimed>, StoreError> {
+    let mut claimed = Vec::new();
+    if allowance == Allowance::Probe {
+        claimed.extend(queue.claim_untried(&want.target, None, want.lease, deadline).await?);
+        if claimed.is_empty() {
+            claimed = queue.claim(vec![want.clone()], deadline).await?;
+        }
+    }
+
+    if claimed.is_empty() && trial.is_some() {
+        claimed.extend(queue.claim_untried(&want.target, trial, want.lease, deadline).await?);
+    }
+    Ok(claimed)
 }
 
 fn wants(parts: &[ClaimPart]) -> Vec<FreeSlots> {

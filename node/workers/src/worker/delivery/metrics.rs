@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hub_core::delivery::AttemptOutcome;
 use hub_core::id::ServiceName;
-use hub_core::stats::Concurrency;
+use hub_core::stats::{Concurrency, PausedTenants};
 use parking_lot::Mutex;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
@@ -44,9 +44,12 @@ pub struct Metrics {
     bytes_in_flight: IntGauge,
     service_in_flight: IntGaugeVec,
     service_limit: IntGaugeVec,
+    paused_tenants: IntGaugeVec,
     service_seconds: HistogramVec,
     /// The labels that the two gauges had at the last sample.
     sampled: Mutex<Vec<String>>,
+    /// The same for `paused_tenants`.
+    with_pauses: Mutex<Vec<String>>,
     labels: Labels,
 }
 
@@ -124,6 +127,10 @@ impl Metrics {
                 ),
                 &["service"],
             )?,
+            paused_tenants: IntGaugeVec::new(
+                Opts::new("hub_service_paused_tenants", "Tenants that this node has paused, by service"),
+                &["service"],
+            )?,
             service_seconds: HistogramVec::new(
                 HistogramOpts::new(
                     "hub_service_attempt_seconds",
@@ -133,6 +140,7 @@ impl Metrics {
                 &["service"],
             )?,
             sampled: Mutex::default(),
+            with_pauses: Mutex::default(),
             labels: Labels::new(labels),
         };
         registry.register(Box::new(metrics.deliveries.clone()))?;
@@ -151,6 +159,7 @@ impl Metrics {
         registry.register(Box::new(metrics.bytes_in_flight.clone()))?;
         registry.register(Box::new(metrics.service_in_flight.clone()))?;
         registry.register(Box::new(metrics.service_limit.clone()))?;
+        registry.register(Box::new(metrics.paused_tenants.clone()))?;
         registry.register(Box::new(metrics.service_seconds.clone()))?;
         Ok(metrics)
     }
@@ -177,6 +186,23 @@ impl Metrics {
             for gauge in [&self.service_in_flight, &self.service_limit] {
                 let _exists = gauge.remove_label_values(&[label]);
             }
+        }
+    }
+
+    /// A service without a paused tenant loses its series.
+    pub(super) fn set_paused_tenants(&self, paused: &PausedTenants) {
+        let mut by_label = HashMap::<&str, usize>::new();
+        for (target, tenants) in paused {
+            *by_label.entry(self.labels.label(target)).or_default() += tenants.len();
+        }
+        for (label, count) in &by_label {
+            self.paused_tenants.with_label_values(&[label]).set(i64::try_from(*count).unwrap_or(i64::MAX));
+        }
+
+        let labels = by_label.keys().map(|label| (*label).to_owned()).collect();
+        let before = std::mem::replace(&mut *self.with_pauses.lock(), labels);
+        for label in before.iter().filter(|label| !by_label.contains_key(label.as_str())) {
+            let _exists = self.paused_tenants.remove_label_values(&[label]);
         }
     }
 

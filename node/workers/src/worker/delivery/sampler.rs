@@ -1,11 +1,11 @@
-//! Samples each target's deliveries in flight, its limit and its bottleneck, for the metrics and the
-//! statistics.
+//! Samples each target's deliveries in flight, its limit, its bottleneck and its paused tenants, for the
+//! metrics and the statistics.
 
 use std::time::Duration;
 
 use hub_core::concurrency::Bottleneck;
 use hub_core::id::ServiceName;
-use hub_core::stats::{Bottlenecks, Concurrency, Recorder};
+use hub_core::stats::{Bottlenecks, Concurrency, PausedTenants, Recorder};
 
 use super::metrics::Metrics;
 use super::shared::Shared;
@@ -40,5 +40,10 @@ impl Sampler {
         let bottlenecks = std::mem::take(&mut self.0);
         metrics.set_concurrency(&samples, bytes);
         stats.sample_deliveries(&samples, bottlenecks);
+
+        let paused =
+            if shared.is_delivering() { shared.breakers.list_paused_tenants() } else { PausedTenants::new() };
+        metrics.set_paused_tenants(&paused);
+        stats.set_paused_tenants(paused);
     }
 }

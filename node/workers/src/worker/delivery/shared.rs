@@ -6,11 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use hub_core::breaker::{CallPermit, Gate};
+use hub_core::control::Formats;
 use hub_core::delivery::{Admission, Settlement, may_call};
+use hub_core::fairness::{FlowCounts, FlowKey, FlowRules};
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::message::Message;
 use hub_core::port::{Check, Claimed, Clock, DeliverySlots};
-use hub_core::registry::Service;
+use hub_core::registry::{DeliveryMode, Service};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -92,6 +94,24 @@ impl DeliverySlots for Handle {
         self.0.table.lock().cancel_reservation(target);
         self.0.limiter.release(target, 1);
         self.0.slot_freed();
+    }
+
+    fn flow_rules(&self, target: &ServiceName) -> FlowRules {
+        let Some(service) = self.0.service(target) else { return FlowRules::default() };
+
+        let is_pushed = service.delivery.mode == DeliveryMode::Push;
+        FlowRules {
+            tenant_limit: service.delivery.tenant_concurrency.map(u32::from),
+            paused: if is_pushed { self.0.breakers.paused_tenants(target) } else { imbl::OrdSet::new() },
+        }
+    }
+
+    fn in_progress(&self, target: &ServiceName) -> FlowCounts {
+        self.0.table.lock().target(target).map(|slots| slots.flows.clone()).unwrap_or_default()
+    }
+
+    fn may_log_flows(&self) -> bool {
+        self.0.registry.borrow().formats >= Formats::V0_6
     }
 }
 
@@ -280,14 +300,14 @@ pub(super) struct SlotGuard {
     shared: Arc<Shared>,
     target: ServiceName,
     count: u32,
-    /// The size of its message, once it has one.
-    bytes: Option<u64>,
+    /// The flow and the size of its message, once it has one.
+    message: Option<(FlowKey, u64)>,
 }
 
 impl SlotGuard {
     /// Takes over slots that are already counted as running.
     pub(super) const fn new(shared: Arc<Shared>, target: ServiceName, count: u32) -> Self {
-        Self { shared, target, count, bytes: None }
+        Self { shared, target, count, message: None }
     }
 
     /// Takes over the slot that the store has reserved for a message which it claimed on accepting it.
@@ -309,9 +329,10 @@ impl SlotGuard {
     }
 
     /// Counts the message of this slot, and returns how many messages of its target then have one.
-    pub(super) fn assign(&mut self, message: &Message) -> u32 {
+    pub(super) fn assign(&mut self, claimed: &Claimed) -> u32 {
+        let (flow, bytes) = *self.message.insert((claimed.flow, claimed.message.bytes()));
         let mut table = self.shared.table.lock();
-        table.add_message(&self.target, *self.bytes.insert(message.bytes()));
+        table.add_attempt(&self.target, flow, bytes);
         table.messages(&self.target)
     }
 
@@ -329,8 +350,8 @@ impl Drop for SlotGuard {
     fn drop(&mut self) {
         if self.count > 0 {
             let mut table = self.shared.table.lock();
-            if let Some(bytes) = self.bytes {
-                table.remove_message(&self.target, bytes);
+            if let Some((flow, bytes)) = self.message {
+                table.remove_attempt(&self.target, flow, bytes);
             }
             table.finish(&self.target, self.count);
             drop(table);

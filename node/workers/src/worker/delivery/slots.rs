@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use hub_core::concurrency::{Bottleneck, Shares};
+use hub_core::fairness::{FlowCounts, FlowKey};
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::Service;
 
@@ -35,6 +36,8 @@ pub(super) struct TargetSlots {
     messages: u32,
     /// The size of these messages.
     bytes: u64,
+    /// Those of them that are being attempted, by flow.
+    pub(super) flows: FlowCounts,
     /// Attempts in progress at each instance.
     pub(super) instances: InstanceTracker,
     stalls: StallTracker,
@@ -223,6 +226,20 @@ impl SlotTable {
             held.messages -= 1;
             held.bytes -= bytes;
             self.bytes -= bytes;
+        }
+    }
+
+    /// Like [`Self::add_message`], for a message whose attempt begins.
+    pub(super) fn add_attempt(&mut self, target: &ServiceName, flow: FlowKey, bytes: u64) {
+        self.add_message(target, bytes);
+        self.entry(target).flows.add(flow, 1);
+    }
+
+    /// Undoes [`Self::add_attempt`].
+    pub(super) fn remove_attempt(&mut self, target: &ServiceName, flow: FlowKey, bytes: u64) {
+        self.remove_message(target, bytes);
+        if let Some(held) = self.targets.get_mut(target) {
+            held.flows.remove(flow);
         }
     }
 

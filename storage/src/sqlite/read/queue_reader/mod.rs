@@ -2,10 +2,8 @@
 //!
 //! The statements name every priority, so that a condition on `due` is a range of the index.
 
-use std::sync::LazyLock;
-
 use async_trait::async_trait;
-use hub_core::fairness::{DueProfile, FlowSample, SampledMessage};
+use hub_core::fairness::{FlowCounts, FlowKey, FlowSample, Head, SampledMessage};
 use hub_core::id::ServiceName;
 use hub_core::message::Priority;
 use hub_core::port::{BacklogSize, Clock, StoreError};
@@ -22,23 +20,6 @@ use crate::sqlite::error::DbError;
 
 /// The due time of the messages behind the head of an ordering key.
 const BEHIND_HEAD: Timestamp = Timestamp::MAX;
-
-/// For target `?1`, the times of the messages at each rank of each priority that are due at the time `?2`. An
-/// `OFFSET` cannot come from a column, so each rank has its own part.
-static DUE_TIMES: LazyLock<String> = LazyLock::new(|| {
-    let parts = DueProfile::RANKS.map(|rank| {
-        format!(
-            "SELECT p.priority, (SELECT d.due FROM deliveries d INDEXED BY deliveries_due \
-                WHERE d.target = ?1 AND d.priority = p.priority AND d.owner IS NULL AND d.due <= ?2 \
-                ORDER BY d.due LIMIT 1 OFFSET {rank}) AS due FROM priorities p"
-        )
-    });
-    format!(
-        "WITH priorities (priority) AS (VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9)), times AS MATERIALIZED ({}) \
-         SELECT priority, due FROM times WHERE due IS NOT NULL ORDER BY due",
-        parts.join(" UNION ALL ")
-    )
-});
 
 /// The queues, with the clock that says what is due.
 pub(in crate::sqlite) struct Queues<'a> {
@@ -97,9 +78,23 @@ impl QueueReader for Queues<'_> {
         Ok(self.fetch(query).await?.first().map(read_size).transpose()?)
     }
 
-    async fn due_times(&self, target: &ServiceName) -> Result<Vec<(Priority, Timestamp)>, StoreError> {
-        let query = sqlx::query(DUE_TIMES.as_str()).bind(target.as_str()).bind(self.clock.now().as_millis());
-        let read = |row: &SqliteRow| Ok((column::priority(row, "priority")?, column::time(row, "due")?));
+    async fn list_heads(&self, target: &ServiceName) -> Result<Vec<(Priority, FlowKey, Head)>, StoreError> {
+        let query = sqlx::query(include_str!("list_heads.sql"))
+            .bind(target.as_str())
+            .bind(self.clock.now().as_millis());
+        let read = |row: &SqliteRow| {
+            let head = Head { due: column::time(row, "due")?, id: column::message_id(row, "id")? };
+            Ok((column::priority(row, "priority")?, column::flow(row, "flow")?, head))
+        };
+        self.fetch(query).await?.iter().map(read).collect()
+    }
+
+    async fn count_flows(&self, target: &ServiceName, _: BacklogSize) -> Result<FlowCounts, StoreError> {
+        let query = sqlx::query(include_str!("count_flows.sql"))
+            .bind(target.as_str())
+            .bind(self.clock.now().as_millis())
+            .bind(BEHIND_HEAD.as_millis());
+        let read = |row: &SqliteRow| Ok((column::flow(row, "flow")?, column::unsigned(row, "count")?));
         self.fetch(query).await?.iter().map(read).collect()
     }
 
@@ -122,7 +117,6 @@ fn read_sampled(row: &SqliteRow) -> Result<SampledMessage, DbError> {
     Ok(SampledMessage::new(
         column::parse(row, "sender_service")?,
         column::extras(row, "extras")?.as_deref(),
-        column::priority(row, "priority")?,
         column::get(row, "is_delayed")?,
     ))
 }

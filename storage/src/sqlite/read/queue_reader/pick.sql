@@ -17,5 +17,5 @@ WITH picked AS MATERIALIZED (
         AND random() % ?4 = 0
     LIMIT +?5
 )
-SELECT m.sender_service, m.extras, d.priority, coalesce(m.deliver_at > m.created_at, 0) AS is_delayed
+SELECT m.sender_service, m.extras, coalesce(m.deliver_at > m.created_at, 0) AS is_delayed
 FROM picked p CROSS JOIN deliveries d ON d.id = p.id CROSS JOIN messages m ON m.seq = d.seq

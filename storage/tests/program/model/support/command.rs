@@ -190,7 +190,7 @@ impl CommandGenerator {
                     |(number, count): &(u8, u8)| FreeSlots::new(target(*number), u32::from(*count), lease);
                 let free_slots = free_slots.iter().map(want).collect();
                 let aging_interval = Duration::from_secs((*node % 2).into());
-                let claim = ClaimDue { owner: NodeId((*node).into()), term: 1, free_slots, aging_interval };
+                let claim = ClaimDue::new(NodeId((*node).into()), 1, free_slots, aging_interval);
                 if matches!(op, Op::Claim(..)) { Command::Claim(claim) } else { Command::ClaimNext(claim) }
             }
             Op::Settle(all) => {
@@ -219,12 +219,18 @@ impl CommandGenerator {
                     max_bytes: (*bytes).into(),
                     lease: Duration::from_secs(8),
                 };
-                Command::Take { take, aging_interval: Duration::from_secs(1) }
+                Command::Take { take, aging_interval: Duration::from_secs(1), plan: None }
             }
             Op::Ack(all) => Command::Ack(all.iter().map(|number| Ack::new(id(*number))).collect()),
             Op::ClaimOne(number) => {
                 let lease = Duration::from_secs(8);
-                Command::ClaimOne(ClaimOne { owner: NodeId(1), term: 1, message: id(*number), lease })
+                Command::ClaimOne(ClaimOne {
+                    owner: NodeId(1),
+                    term: 1,
+                    message: id(*number),
+                    lease,
+                    tenant_limit: None,
+                })
             }
             Op::Trim(all) => Command::TrimHistory(TrimHistory {
                 messages: BTreeSet::from_iter(all).into_iter().copied().map(id).collect(),

@@ -178,10 +178,9 @@ impl Model {
 
     fn run(&mut self, now: i64, request: RequestId, command: &Command) -> Reply {
         match command {
-            Command::Take { take, aging_interval } => {
+            Command::Take { take, aging_interval, .. } => {
                 let free_slots = vec![FreeSlots::new(take.target.clone(), take.count, take.lease)];
-                let claim =
-                    ClaimDue { owner: NodeId(0), term: 0, free_slots, aging_interval: *aging_interval };
+                let claim = ClaimDue::new(NodeId(0), 0, free_slots, *aging_interval);
                 Reply::Claimed(self.claim(now, &claim, take.max_bytes as i64))
             }
             Command::Ack(all) => Reply::Acked(all.iter().map(|ack| self.ack(now, ack.message)).collect()),

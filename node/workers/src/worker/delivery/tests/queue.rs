@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
+use hub_core::fairness::TenantKey;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, Message, Status};
 use hub_core::port::{
@@ -221,7 +222,11 @@ fn claim(row: &mut Row, lease_end: Timestamp) -> Claimed {
     row.status = Status::Delivering;
     let claim = Claim { message: row.message.id, owner: NODE, term: 1, attempt: row.attempt, lease_end };
     row.claim = Some(claim.clone());
-    Claimed { claim, message: row.message.clone(), retry_count: row.retry_count, last_error: last_error(row) }
+    Claimed {
+        retry_count: row.retry_count,
+        last_error: last_error(row),
+        ..Claimed::new(claim, row.message.clone())
+    }
 }
 
 fn last_error(row: &Row) -> Option<Arc<str>> {
@@ -279,9 +284,11 @@ impl DeliveryQueue for FakeQueue {
     async fn claim_untried(
         &self,
         target: &ServiceName,
+        paused_tenant: Option<TenantKey>,
         lease: Duration,
         _deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
+        assert_eq!(paused_tenant, None, "this queue does not schedule tenants");
         tokio::task::yield_now().await;
         let now = self.clock.now();
         let mut state = self.state.lock();

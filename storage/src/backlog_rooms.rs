@@ -1,11 +1,11 @@
-//! The [`FairQueue`] of each target, shared between the tasks that accept messages and the one that measures
+//! The [`BacklogRoom`] of each target, shared between the tasks that accept messages and the one that measures
 //! the stored queues.
 
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
-use hub_core::fairness::{FRONT_OF_QUEUE, FairQueue, Measurement};
+use hub_core::fairness::{BacklogRoom, FlowCounts, FlowKey, Measurement};
 use hub_core::id::ServiceName;
 use hub_core::message::NewMessage;
 use hub_core::port::{Backlog, BacklogLimits, BacklogSize, StoreError};
@@ -42,16 +42,16 @@ impl fmt::Debug for ScheduledLimit {
 }
 
 #[derive(Default)]
-pub(crate) struct FairQueues(Mutex<State>);
+pub(crate) struct BacklogRooms(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    queues: HashMap<ServiceName, FairQueue>,
+    queues: HashMap<ServiceName, BacklogRoom>,
     /// How often all queues have been measured.
     rounds: u64,
 }
 
-impl FairQueues {
+impl BacklogRooms {
     /// Forgets everything, because another node accepts the messages now.
     pub(crate) fn clear(&self) {
         *self.0.lock() = State::default();
@@ -61,6 +61,7 @@ impl FairQueues {
     pub(crate) fn admit(
         &self,
         message: &NewMessage,
+        flow: FlowKey,
         limits: BacklogLimits,
         scheduled_limit: Option<BacklogSize>,
         now: Timestamp,
@@ -70,16 +71,9 @@ impl FairQueues {
         let unknown = scheduled_limit.filter(|_| state.rounds == 0 && !message.is_scheduled(now));
 
         let queue = state.queues.entry(message.target.clone()).or_default();
-        let limits = queue.limits_for(message, limits, scheduled_limit, now);
-        queue.count(message, now);
+        let limits = queue.limits_for(message, flow, limits, scheduled_limit, now);
+        queue.count(message, flow, now);
         limits.plus(unknown.unwrap_or_default())
-    }
-
-    /// When a message that has to wait counts as due, unless it stands at the end of its queue, at `due_at`.
-    pub(crate) fn virtual_time(&self, message: &NewMessage, due_at: Timestamp) -> Option<Timestamp> {
-        let placement = self.with_queue(&message.target, |queue| queue.place(message, due_at))?;
-        let needs_mark = placement.is_at_front && message.ordering_key.is_some();
-        Some(if needs_mark { FRONT_OF_QUEUE } else { placement.virtual_time })
     }
 
     /// Measures the queues that are long enough to matter, and forgets the others. `backlogs` has just been
@@ -100,7 +94,7 @@ impl FairQueues {
 
         {
             let State { queues, rounds } = &mut *self.0.lock();
-            queues.values_mut().for_each(FairQueue::begin_measurement);
+            queues.values_mut().for_each(BacklogRoom::begin_measurement);
             queues.retain(|target, queue| backlogs.contains_key(target) || queue.record_empty());
             if !rounds.is_multiple_of(ROUNDS_PER_IDLE_MEASUREMENT) {
                 backlogs.retain(|target, backlog| {
@@ -110,7 +104,9 @@ impl FairQueues {
         }
 
         for (target, backlog) in backlogs {
-            if let Err(error) = self.measure_one(reader, &target, backlog).await {
+            if let Err(error) =
+                self.measure_one(reader, &target, backlog, backlog.size().reaches(large)).await
+            {
                 tracing::debug!(%error, %target, "a queue could not be measured");
             }
         }
@@ -122,12 +118,20 @@ impl FairQueues {
         reader: &dyn QueueReader,
         target: &ServiceName,
         backlog: Backlog,
+        is_large: bool,
     ) -> Result<(), StoreError> {
         let scheduled = reader.count_scheduled(target).await?;
-        let measurement = Measurement { backlog, scheduled, profiles: reader.profiles(target).await? };
+        let waiting = backlog.waiting(scheduled);
+        let flows = match waiting.count {
+            _ if !is_large => None,
+            // The count would read all scheduled messages to find nothing.
+            0 => Some(FlowCounts::default()),
+            _ => Some(reader.count_flows(target, waiting).await?),
+        };
+        let measurement = Measurement { backlog, scheduled, flows };
 
         let sample = if self.with_queue(target, |queue| queue.needs_sample(&measurement)) {
-            Some(reader.sample(target, backlog.waiting(scheduled)).await?)
+            Some(reader.sample(target, waiting).await?)
         } else {
             None
         };
@@ -135,7 +139,7 @@ impl FairQueues {
         Ok(())
     }
 
-    fn with_queue<T>(&self, target: &ServiceName, action: impl FnOnce(&mut FairQueue) -> T) -> T {
+    fn with_queue<T>(&self, target: &ServiceName, action: impl FnOnce(&mut BacklogRoom) -> T) -> T {
         action(self.0.lock().queues.entry(target.clone()).or_default())
     }
 }
