@@ -1,8 +1,8 @@
 //! Tells a tenant whose messages all fail from a service that is down, and pauses that tenant.
 //!
 //! One customer's broken endpoint fails as many calls as that customer has messages. So before its pause, a
-//! tenant counts for the circuit breaker like a single message, and afterwards not at all. A service that is
-//! down fails its connections, or the messages of many tenants.
+//! tenant counts for the circuit breaker like a single message, and not at all once the service has worked
+//! during that pause. A service that is down fails its connections, or the messages of many tenants.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -20,6 +20,9 @@ use crate::time::Timestamp;
 /// The time from a pause to its first trial. It doubles with each failure, up to the breaker's
 /// `reset_timeout_s`.
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
+/// Errors return sooner than successes. So the calls from before an outage may still succeed for this long
+/// after it has paused a tenant, and do not show that the tenant is the cause.
+const LATE_SUCCESS_PERIOD: Duration = Duration::from_secs(10);
 /// With this many tenants that have failed but are not paused, their counts begin anew.
 const MAX_FAILING: usize = 10_000;
 
@@ -74,7 +77,7 @@ pub struct TenantCall<'a> {
 pub enum Attribution {
     /// Like that of a message without a tenant.
     Service,
-    /// It is a failure of a tenant that is not paused yet.
+    /// It is a failure of a tenant, but an outage could explain it as well.
     Shared {
         /// Whether it counts for the breaker.
         counts_for_breaker: bool,
@@ -151,8 +154,9 @@ pub struct TenantPauses {
     pauses: HashMap<TenantKey, Pause>,
     /// The keys of `pauses`, which every claim needs.
     paused: OrdSet<TenantKey>,
-    /// The tenants that have counted for the breaker since the service's last success.
+    /// The tenants whose failures since the service's last success may be those of an outage.
     streak: HashSet<TenantKey>,
+    last_success: Option<Timestamp>,
 }
 
 impl TenantPauses {
@@ -184,6 +188,7 @@ impl TenantPauses {
 
         if attribution.for_breaker(evidence) == Evidence::Success {
             self.streak.clear();
+            self.last_success = Some(now);
         }
         attribution
     }
@@ -207,7 +212,16 @@ impl TenantPauses {
             pause.backoff = (pause.backoff * 2).min(config.reset_timeout());
             pause.next_trial_at = now.plus(pause.backoff);
         }
-        if has_failed { Attribution::Tenant } else { Attribution::Service }
+        if !has_failed {
+            return Attribution::Service;
+        }
+
+        let may_be_outage = self.last_success < Some(pause.since.plus(LATE_SUCCESS_PERIOD));
+        if call.is_trial && may_be_outage && (self.streak.insert(call.tenant) || self.is_gateway_outage(call))
+        {
+            return Attribution::Shared { counts_for_breaker: true, counts_for_instance: false };
+        }
+        Attribution::Tenant
     }
 
     fn record_failure(&mut self, call: &TenantCall<'_>, config: &Config, now: Timestamp) -> Attribution {
@@ -230,12 +244,18 @@ impl TenantPauses {
             self.pause(call, now);
         }
 
-        let is_new_tenant = is_new_message && self.streak.insert(call.tenant);
-        let is_outage = call.outcome == TenantOutcome::GatewayFailure && self.streak.len() > 1;
+        // After a late success, retries may be all that is left to show an outage.
+        let joins_streak = is_new_message || call.outcome == TenantOutcome::GatewayFailure;
+        let is_new_tenant = joins_streak && self.streak.insert(call.tenant);
+        let is_outage = self.is_gateway_outage(call);
         Attribution::Shared {
-            counts_for_breaker: is_new_tenant || is_outage,
+            counts_for_breaker: (is_new_tenant && is_new_message) || is_outage,
             counts_for_instance: counts_for_instance || is_outage,
         }
+    }
+
+    fn is_gateway_outage(&self, call: &TenantCall<'_>) -> bool {
+        call.outcome == TenantOutcome::GatewayFailure && self.streak.len() > 1
     }
 
     fn pause(&mut self, call: &TenantCall<'_>, now: Timestamp) {

@@ -4,5 +4,6 @@
 #![cfg(test)]
 
 mod concurrency;
+mod flows;
 mod golden;
 mod properties;

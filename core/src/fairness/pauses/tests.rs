@@ -241,6 +241,39 @@ fn every_gateway_failure_counts_once_two_tenants_fail_and_none_succeeds() {
 }
 
 #[test]
+fn retries_alone_show_an_outage_behind_a_gateway() {
+    let mut target = Target::new();
+    target.answer("a", 502);
+    target.answer("b", 502);
+    target.wait(1);
+    target.answer("a", 200);
+
+    assert_eq!(target.record("b", 2, &http(502), false), shared(false, false));
+    assert_eq!(target.record("a", 1, &http(502), false), shared(true, true));
+}
+
+#[test]
+fn after_a_late_success_the_trials_of_a_tenant_count_once_for_the_breaker() {
+    let mut target = Target::with_paused(&["a"]);
+    target.wait(9);
+
+    target.answer("good", 200);
+
+    assert_eq!(target.answer("a", 500), Attribution::Tenant);
+    assert_eq!([(); 2].map(|()| target.end_trial("a", 500)), [shared(true, false), Attribution::Tenant]);
+}
+
+#[test]
+fn trials_never_count_once_the_service_has_worked_during_their_pauses() {
+    let mut target = Target::with_paused(&["a", "b"]);
+    target.wait(10);
+
+    target.answer("good", 200);
+
+    assert_eq!(["a", "b", "a"].map(|tenant| target.end_trial(tenant, 502)), [Attribution::Tenant; 3]);
+}
+
+#[test]
 fn a_failure_that_does_not_count_leaves_no_evidence_against_the_service() {
     let left = |attribution: Attribution| {
         (attribution.for_breaker(Evidence::Failure), attribution.for_instance(Evidence::Failure))

@@ -6,6 +6,7 @@ use super::*;
 use crate::fairness::FlowRules;
 use crate::id::MessageId;
 
+const LOWEST: Priority = Priority::new(0).unwrap();
 const REQUEST: RequestId = RequestId(Uuid::nil());
 const OTHER_REQUEST: RequestId = RequestId(Uuid::max());
 
@@ -47,7 +48,7 @@ impl Target {
     /// Each flow comes with the minute of its head.
     fn list(&mut self, flows: &[(&'static str, i64)], as_of: Version) -> bool {
         self.names.extend(flows.iter().map(|(name, _)| (flow(name), *name)));
-        let heads = flows.iter().map(|(name, minute)| (Priority::default(), flow(name), head(*minute)));
+        let heads = flows.iter().map(|(name, minute)| (LOWEST, flow(name), head(*minute)));
         self.scheduler.record_listing(heads.collect(), as_of)
     }
 
@@ -306,7 +307,7 @@ fn a_listing_adds_missing_flows_and_removes_those_that_have_gone() {
     let has_new_flow = target.list(&[("shop/new", 1), ("shop/kept", 7)], target.scheduler.version());
 
     assert!(has_new_flow);
-    assert_eq!(target.scheduler.head(Priority::default(), flow("shop/kept")), Some(head(7)));
+    assert_eq!(target.scheduler.head(LOWEST, flow("shop/kept")), Some(head(7)));
     assert_eq!(target.scheduler.first_due(|_| true), Some(head(1).due));
     assert_eq!(target.turns(3), ["shop/kept", "shop/new", "shop/kept"]);
 }
