@@ -1,5 +1,7 @@
 //! The tenant of a message, the list of flows, and the tenants that are held back.
 
+use std::sync::atomic::Ordering;
+
 use hub_core::error::code;
 use hub_core::fairness::PausedTenant;
 use hub_core::message::Status;
@@ -49,6 +51,9 @@ async fn the_largest_flow_is_listed_first() {
 async fn waiting_for(harness: &Harness, tenant: &str) -> Value {
     let sent =
         harness.send("", json!({"target_service": "stock", "tenant": tenant})).await.expect(202).json();
+    // Only a message that is overdue makes the node ask for the pauses.
+    harness.fakes.clock.0.fetch_add(5_000, Ordering::SeqCst);
+
     harness.read(&format!("/api/v1/messages/{}", sent["id"].as_str().unwrap())).await["waiting_for"].take()
 }
 

@@ -349,7 +349,8 @@ fn a_message_carries_the_replies_of_the_actions_that_are_done() {
 }
 
 fn delivery_key(saga: &Saga) -> MessageId {
-    let message = saga.end_message(Formats::V0_6, START, DAY).or(saga.message(Formats::V0_6, START, DAY));
+    let message =
+        saga.end_message(Formats::V0_6, START, DAY).or_else(|| saga.message(Formats::V0_6, START, DAY));
     message.unwrap().to_message().delivery_key()
 }
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use hub_core::message::{Filter, HoldKind, NewMessage};
+use hub_core::delivery::{SettleOutcome, Settlement};
+use hub_core::message::{Filter, NewMessage};
 use hub_core::port::{AcceptMode, AcceptRefusal, BacklogBound, Clock};
 
 use super::fixtures::service;
@@ -94,30 +95,25 @@ pub(super) async fn small_tenants_pass_a_flood_that_has_become_due_at_once(harne
     fill_scheduled(harness).await?;
     harness.advance(DELAY * 2).await?;
 
-    // The flood is refused once the store has measured it. A held message takes no room while it asks.
-    let deadline = harness.deadline();
-    for number in 1_000.. {
-        let hold = Some(HoldKind::Sender { path: "/check".into(), check_at: harness.now().plus(DELAY) });
-        let probe = NewMessage { hold, ..of_tenant(harness, number, "flood")? };
-        if harness.accept_all(vec![probe], AcceptMode::Each).await?.iter().all(Result::is_err) {
-            break;
-        }
-        ensure!(harness.clock.instant() < deadline, "the flood is never refused");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-
     let plain = harness.accept(of_tenant(harness, 500, "plain")?).await?.id;
-    ensure_eq!(harness.claim_one("target").await?.message.id, plain, "the first message");
-
-    let mut keyed = Vec::new();
+    let mut small = vec![plain];
     for number in [501, 502] {
         let message = NewMessage { ordering_key: Some("key".into()), ..of_tenant(harness, number, "keyed")? };
-        keyed.push(harness.accept(message).await?.id);
+        small.push(harness.accept(message).await?.id);
     }
-    for id in keyed {
+
+    // The flood stays ahead by its due times, because its claims are released. Only turns get past it.
+    let deadline = harness.deadline();
+    while !small.is_empty() {
         let claimed = harness.claim_one("target").await?;
-        ensure_eq!(claimed.message.id, id, "the next message of the key");
-        harness.deliver(&claimed).await?;
+        if claimed.message.tenant() == Some("flood") {
+            harness.settle_raw(Settlement::without_attempt(claimed.claim, SettleOutcome::Released)).await?;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        } else {
+            small.retain(|id| *id != claimed.message.id);
+            harness.deliver(&claimed).await?;
+        }
+        ensure!(harness.clock.instant() < deadline, "still behind the flood: {small:?}");
     }
     Ok(())
 }

@@ -132,7 +132,7 @@ async fn connect(folder: &Path) -> SqliteConnection {
 
 /// Leaves out the columns that later versions add.
 const RELEASED_COLUMNS: &str = "SELECT name FROM pragma_table_info(?) \
-     WHERE name NOT IN ('twin', 'ordering_key', 'extras', 'place', 'own_due') ORDER BY cid";
+     WHERE name NOT IN ('twin', 'ordering_key', 'extras', 'place', 'own_due', 'flow') ORDER BY cid";
 
 /// Every row as a statement that inserts it, with the columns that the release knows.
 async fn rows(folder: &Path, tables: &[&str]) -> String {

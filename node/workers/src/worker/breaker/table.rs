@@ -552,7 +552,7 @@ impl Shared {
         let pause_change = target.pauses.paused().len().cmp(&paused_before);
         // A probe needs a result, whoever its tenant is.
         let attribution = if permit == CallPermit::Normal { attribution } else { Attribution::Service };
-        let details = attributed(details, attribution);
+        let details = CallDetails { at_instance: attribution.for_instance(details.at_instance), ..details };
 
         let DeliveryEffects { has_healthy_instance, load_signal, transition } =
             finish_at_instance(target, registered.zip(instance_call), call, details, &context);
@@ -738,18 +738,6 @@ struct DeliveryEffects {
 /// Whether an operator has asked that no failure holds back any message.
 const fn delivers_everything(record: &Record) -> bool {
     matches!(record.mode, Mode::ForcedClosed | Mode::Observe)
-}
-
-/// Keeps a tenant's own failure from its instance and, if it was a trial, from the adaptive limit. The calls
-/// that began before the pause still count for the limit: it may be what has made them fail.
-fn attributed(details: CallDetails<'_>, attribution: Attribution) -> CallDetails<'_> {
-    let is_failed_trial =
-        attribution == Attribution::Tenant && details.tenant.is_some_and(|call| call.is_trial);
-    CallDetails {
-        at_instance: attribution.for_instance(details.at_instance),
-        load: if is_failed_trial { LoadSignal::Unknown } else { details.load },
-        ..details
-    }
 }
 
 /// `change`: how the number of paused tenants compares with that before the call.

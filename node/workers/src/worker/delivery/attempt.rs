@@ -84,10 +84,12 @@ impl AttemptRunner {
     /// Attempts one claimed message and passes the result to the settler. The slot is free as soon as the
     /// target has answered. `load` is how much of the target's limit is in use.
     pub(super) async fn run(self: Arc<Self>, claimed: Claimed, slot: SlotGuard, load: u16) {
-        let was_paused = self.is_tenant_paused(&claimed);
-        let mut settlement = match self.prepare(&claimed, &slot, was_paused) {
+        let is_trial = slot.is_trial();
+        let mut settlement = match self.prepare(&claimed, &slot) {
             Ok((prepared, mut guard)) => {
-                guard.count_towards_limit(&prepared.service, load);
+                if !is_trial {
+                    guard.count_towards_limit(&prepared.service, load);
+                }
                 self.attempt(&claimed, &slot, prepared, guard).await
             }
             Err(NotStarted::Expired) => {
@@ -118,15 +120,9 @@ impl AttemptRunner {
         self.submit(settlement);
 
         // The next trial needs its time, or the tenant's other messages may go.
-        if was_paused || self.is_tenant_paused(&claimed) {
+        if is_trial || self.shared.is_tenant_paused(&claimed) {
             self.shared.poll_now();
         }
-    }
-
-    fn is_tenant_paused(&self, claimed: &Claimed) -> bool {
-        let is_paused =
-            |tenant| self.shared.breakers.paused_tenants(&claimed.message.target).contains(&tenant);
-        claimed.flow.tenant().is_some_and(is_paused)
     }
 
     /// Whether the next message of its tenant may be waiting for this lease to end.
@@ -160,7 +156,6 @@ impl AttemptRunner {
         &self,
         claimed: &Claimed,
         slot: &SlotGuard,
-        is_trial: bool,
     ) -> Result<(PreparedAttempt, CallGuard), NotStarted> {
         let now = self.shared.clock.now();
         if claimed.message.expires_at.is_some_and(|end| end <= now) {
@@ -191,6 +186,7 @@ impl AttemptRunner {
         }
         // Like a retry, a test or the trial of a tenant adds nothing to the budget of retries, and is not the
         // trial of an instance.
+        let is_trial = slot.is_trial();
         let is_retry = claimed.retry_count > 0
             || claimed.last_error.is_some()
             || claimed.message.id.is_test()
@@ -551,7 +547,7 @@ impl AttemptRunner {
     ) -> Timestamp {
         // The budget protects a target that fails. Messages that it declines, or those of a paused tenant,
         // would use it up, and delay the retries of others.
-        let is_exempt = classified.is_declined() || self.is_tenant_paused(claimed);
+        let is_exempt = classified.is_declined() || self.shared.is_tenant_paused(claimed);
         if classified.attempt != AttemptOutcome::HubFault && !is_exempt {
             at = at.max(now.plus(self.shared.breakers.reserve_retry(service)));
         }

@@ -537,7 +537,7 @@ impl Engine {
                 continue;
             }
 
-            let load = table.messages(&target);
+            let load = table.load(&target);
             let max_bytes = table.free_bytes(&target);
             table.take(&target, count);
             table.clear_waiting(&target);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use hub_core::breaker::{CallPermit, Gate};
 use hub_core::control::Formats;
 use hub_core::delivery::{Admission, Settlement, may_call};
-use hub_core::fairness::{FlowCounts, FlowKey, FlowRules};
+use hub_core::fairness::{FlowCounts, FlowRules};
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::message::Message;
 use hub_core::port::{Check, Claimed, Clock, DeliverySlots};
@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 use super::pending_results::PendingResults;
 use super::permits::RateLimiter;
-use super::slots::{ResponseSummary, SlotTable};
+use super::slots::{Attempted, ResponseSummary, SlotTable};
 use crate::worker::{Registry, breaker};
 
 /// A claim's lease is longer than the time limit of an attempt by this much.
@@ -140,6 +140,12 @@ impl std::fmt::Debug for Shared {
 }
 
 impl Shared {
+    /// Whether this node has paused the tenant of a message.
+    pub(super) fn is_tenant_paused(&self, claimed: &Claimed) -> bool {
+        let is_paused = |tenant| self.breakers.paused_tenants(&claimed.message.target).contains(&tenant);
+        claimed.flow.tenant().is_some_and(is_paused)
+    }
+
     /// The current registration of a service.
     pub(super) fn service(&self, name: &ServiceName) -> Option<Arc<Service>> {
         self.registry.borrow().services.get(name).cloned()
@@ -300,8 +306,8 @@ pub(super) struct SlotGuard {
     shared: Arc<Shared>,
     target: ServiceName,
     count: u32,
-    /// The flow and the size of its message, once it has one.
-    message: Option<(FlowKey, u64)>,
+    /// Its message, once it has one.
+    message: Option<Attempted>,
 }
 
 impl SlotGuard {
@@ -328,12 +334,20 @@ impl SlotGuard {
         Some(Self::new(Arc::clone(&self.shared), self.target.clone(), 1))
     }
 
-    /// Counts the message of this slot, and returns how many messages of its target then have one.
+    /// Whether the tenant of its message was paused when the message was assigned.
+    pub(super) fn is_trial(&self) -> bool {
+        self.message.is_some_and(|message| message.is_trial)
+    }
+
+    /// Counts the message of this slot, and returns the load of its target.
     pub(super) fn assign(&mut self, claimed: &Claimed) -> u32 {
-        let (flow, bytes) = *self.message.insert((claimed.flow, claimed.message.bytes()));
+        let is_trial = self.shared.is_tenant_paused(claimed);
+        let message = Attempted { flow: claimed.flow, bytes: claimed.message.bytes(), is_trial };
+        self.message = Some(message);
+
         let mut table = self.shared.table.lock();
-        table.add_attempt(&self.target, flow, bytes);
-        table.messages(&self.target)
+        table.add_attempt(&self.target, message);
+        table.load(&self.target)
     }
 
     pub(super) const fn target(&self) -> &ServiceName {
@@ -350,8 +364,8 @@ impl Drop for SlotGuard {
     fn drop(&mut self) {
         if self.count > 0 {
             let mut table = self.shared.table.lock();
-            if let Some((flow, bytes)) = self.message {
-                table.remove_attempt(&self.target, flow, bytes);
+            if let Some(message) = self.message {
+                table.remove_attempt(&self.target, message);
             }
             table.finish(&self.target, self.count);
             drop(table);

@@ -38,6 +38,8 @@ pub(super) struct TargetSlots {
     bytes: u64,
     /// Those of them that are being attempted, by flow.
     pub(super) flows: FlowCounts,
+    /// Those of them that are trials of paused tenants.
+    trials: u32,
     /// Attempts in progress at each instance.
     pub(super) instances: InstanceTracker,
     stalls: StallTracker,
@@ -51,6 +53,15 @@ impl TargetSlots {
     fn is_idle(&self) -> bool {
         self.used() == 0
     }
+}
+
+/// The message of an attempt.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Attempted {
+    pub(super) flow: FlowKey,
+    pub(super) bytes: u64,
+    /// Whether its tenant is paused.
+    pub(super) is_trial: bool,
 }
 
 /// The response that ended an attempt.
@@ -111,6 +122,11 @@ impl SlotTable {
     /// How many messages of the target have a slot.
     pub(super) fn messages(&self, target: &ServiceName) -> u32 {
         self.targets.get(target).map_or(0, |held| held.messages)
+    }
+
+    /// How many of them count towards its adaptive limit.
+    pub(super) fn load(&self, target: &ServiceName) -> u32 {
+        self.targets.get(target).map_or(0, |held| held.messages - held.trials)
     }
 
     fn held(&self, target: &ServiceName) -> u32 {
@@ -230,16 +246,21 @@ impl SlotTable {
     }
 
     /// Like [`Self::add_message`], for a message whose attempt begins.
-    pub(super) fn add_attempt(&mut self, target: &ServiceName, flow: FlowKey, bytes: u64) {
-        self.add_message(target, bytes);
-        self.entry(target).flows.add(flow, 1);
+    pub(super) fn add_attempt(&mut self, target: &ServiceName, message: Attempted) {
+        self.add_message(target, message.bytes);
+
+        let held = self.entry(target);
+        held.flows.add(message.flow, 1);
+        held.trials += u32::from(message.is_trial);
     }
 
     /// Undoes [`Self::add_attempt`].
-    pub(super) fn remove_attempt(&mut self, target: &ServiceName, flow: FlowKey, bytes: u64) {
-        self.remove_message(target, bytes);
+    pub(super) fn remove_attempt(&mut self, target: &ServiceName, message: Attempted) {
+        self.remove_message(target, message.bytes);
+
         if let Some(held) = self.targets.get_mut(target) {
-            held.flows.remove(flow);
+            held.flows.remove(message.flow);
+            held.trials -= u32::from(message.is_trial);
         }
     }
 
@@ -313,12 +334,13 @@ impl SlotTable {
 
     /// How many deliveries to a service may be in progress: as many as its adaptive limit allows, not
     /// counting attempts at instances that no longer answer, or that hang while later ones succeed, but never
-    /// more than configured.
+    /// more than configured. The trials of paused tenants do not count either: one that hangs would hold the
+    /// only slot of a quiet service.
     pub(super) fn limit(&self, service: &Service, adaptive: ConcurrencyLimit, now: Instant) -> u16 {
         let configured = service.delivery.max_concurrency;
         let lost = self.targets.get(&service.name).map_or(0, |target| {
             let overtaken = target.stalls.overtaken(adaptive.stall_after, now);
-            target.instances.stuck_attempts(service.deliverable().count(), now).max(overtaken)
+            target.instances.stuck_attempts(service.deliverable().count(), now).max(overtaken) + target.trials
         });
         adaptive.max.saturating_add(u16::try_from(lost).unwrap_or(u16::MAX)).min(configured)
     }

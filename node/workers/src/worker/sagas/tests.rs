@@ -254,7 +254,11 @@ async fn a_stuck_saga_whose_dead_letter_is_deleted_sends_nothing_until_it_is_ret
     // A new leader finds nothing to do.
     let ports = fixture.harness.ports.clone();
     let (watcher, _) = Watcher::new(ports.queue.clone(), ports.clock.clone());
-    Arc::new(MoveRunner::new(ports, watcher, DAY.into(), Markers::default())).run(stuck.clone()).await;
+    let moves = Arc::new(MoveRunner::new(ports, watcher, DAY.into(), Markers::default()));
+    tokio::select! {
+        _ = Arc::clone(&moves).run(stuck.clone()) => {}
+        () = moves.observer.run() => unreachable!("it never returns"),
+    }
     assert_eq!((fixture.status(message).await, fixture.saga()), (None, stuck));
 
     fixture.harness.control.apply(Command::Saga(SagaCommand::Retry { id: fixture.id, message }));
