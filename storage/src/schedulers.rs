@@ -43,6 +43,8 @@ struct Target {
     scheduler: Scheduler,
     /// Set from when several flows wait until the backlog is worked off.
     is_contended: bool,
+    /// The rules under which a claim has last had to skip flows. Its caller waits for a signal.
+    skipped_under: Option<FlowRules>,
 }
 
 /// All times are by the store's clock. `leases` are always those of the target.
@@ -57,7 +59,8 @@ impl Schedulers {
         Self { slots, targets: Mutex::default(), listing_requested: Notify::new() }
     }
 
-    /// Runs `action` on the scheduler of a target. It must not call the dispatcher, which has locks of its own.
+    /// Runs `action` on the scheduler of a target. It must not call the dispatcher, which has locks of its
+    /// own.
     pub(crate) fn with<T>(&self, target: &ServiceName, action: impl FnOnce(&mut Scheduler) -> T) -> T {
         action(&mut self.targets.lock().entry(target.clone()).or_default().scheduler)
     }
@@ -78,6 +81,7 @@ impl Schedulers {
     ) -> Plan {
         let in_progress =
             if owner == NodeId::CONSUMER { leases.clone() } else { self.slots.in_progress(target) };
+        self.record_skipping(target, rules);
         let held_back = HeldBack::new(rules, leases);
         let plan = self.with(target, |scheduler| scheduler.plan(request, count, held_back, in_progress));
 
@@ -116,6 +120,7 @@ impl Schedulers {
     pub(crate) fn is_held_back(&self, target: &ServiceName, rules: &FlowRules, leases: &FlowCounts) -> bool {
         let is_held_back = rules.is_restrictive() && !self.has_eligible(target, rules, leases);
         if is_held_back {
+            self.record_skipping(target, rules);
             self.listing_requested.notify_one();
         }
         is_held_back
@@ -201,6 +206,31 @@ impl Schedulers {
         let _requested_or_due = tokio::time::timeout(rest, self.listing_requested.notified()).await;
     }
 
+    fn record_skipping(&self, target: &ServiceName, rules: &FlowRules) {
+        if rules.is_restrictive() {
+            self.targets.lock().entry(target.clone()).or_default().skipped_under = Some(rules.clone());
+        }
+    }
+
+    /// The targets whose skipped flows may be free now, because a limit has changed or a pause has ended. No
+    /// write to the store announces that.
+    fn take_changed_rules(&self) -> Vec<ServiceName> {
+        let take = |(name, target): (&ServiceName, &mut Target)| {
+            target.skipped_under.take().map(|rules| (name.clone(), rules))
+        };
+        let skipped: Vec<_> = self.targets.lock().iter_mut().filter_map(take).collect();
+
+        let mut changed = Vec::new();
+        for (name, rules) in skipped {
+            if self.slots.flow_rules(&name) == rules {
+                self.targets.lock().entry(name).or_default().skipped_under.get_or_insert(rules);
+            } else {
+                changed.push(name);
+            }
+        }
+        changed
+    }
+
     fn record_listing(
         &self,
         name: &ServiceName,
@@ -209,7 +239,7 @@ impl Schedulers {
         now: Timestamp,
     ) -> bool {
         let mut targets = self.targets.lock();
-        let Target { scheduler, is_contended } = targets.entry(name.clone()).or_default();
+        let Target { scheduler, is_contended, .. } = targets.entry(name.clone()).or_default();
         let has_new_flow = scheduler.record_listing(heads, as_of);
 
         let has_waited = scheduler.first_due(|_| true).is_some_and(|due| now.since(due) >= CONTENDED_WAIT);
@@ -225,8 +255,8 @@ pub(crate) struct Listing<'a> {
 }
 
 impl Listing<'_> {
-    /// Lists the flows of `targets`, and forgets those of all others. Returns the targets whose new flows no
-    /// claim would have found.
+    /// Lists the flows of `targets`, and forgets those of all others. Returns the targets that need a claim
+    /// which nothing else would ask for.
     pub(crate) async fn run(
         mut self,
         reader: &dyn QueueReader,
@@ -234,7 +264,7 @@ impl Listing<'_> {
         now: Timestamp,
     ) -> Vec<ServiceName> {
         let schedulers = self.schedulers;
-        let mut due = Vec::new();
+        let mut due = schedulers.take_changed_rules();
 
         for target in targets {
             let as_of = self.versions.remove(&target).unwrap_or_default();

@@ -21,6 +21,7 @@ fn a_failing_or_slow_tenant_delays_only_itself() -> anyhow::Result<()> {
 async fn run(dir: &TestDir, store: Store) -> anyhow::Result<()> {
     let mut harness = Harness::start(dir, store).await?;
     a_failing_tenant_is_paused(&harness).await?;
+    a_backlog_goes_on_when_the_limit_is_lifted(&harness).await?;
     the_limit_holds_through_a_kill(&mut harness, store).await
 }
 
@@ -83,6 +84,24 @@ async fn a_failing_tenant_is_paused(harness: &Harness) -> anyhow::Result<()> {
     // A trial is the newest message that has not failed, so this one ends the pause.
     let repaired = send(harness, &message("hooks", "down", "chaos.good"), 3).await?;
     harness.wait_for_accepted(&receiver, &repaired).await
+}
+
+async fn a_backlog_goes_on_when_the_limit_is_lifted(harness: &Harness) -> anyhow::Result<()> {
+    let receiver = Receiver::start(Duration::from_millis(100)).await?;
+    let limited = json!({ "name": "lifted", "url": receiver.url(), "delivery": { "tenant_concurrency": 1 } });
+    register(harness, &limited).await?;
+    let ids = send(harness, &message("lifted", "slow", "chaos.good"), 90).await?;
+
+    // By then the adaptive limit is above the tenant's, so the last claim has left slots unused.
+    wait::until("some are delivered", TRANSITION_TIMEOUT, async || {
+        Ok((receiver.distinct() >= 10).then_some(()))
+    })
+    .await?;
+    register(harness, &json!({ "name": "lifted", "url": receiver.url(), "delivery": {} })).await?;
+
+    harness.wait_for_accepted(&receiver, &ids).await?;
+    anyhow::ensure!(receiver.calls().peak > 1, "the limit was not lifted");
+    Ok(())
 }
 
 async fn the_limit_holds_through_a_kill(harness: &mut Harness, store: Store) -> anyhow::Result<()> {
