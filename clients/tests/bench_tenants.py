@@ -13,6 +13,7 @@ import sys
 import tempfile
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from http.server import ThreadingHTTPServer
 from pathlib import Path
@@ -92,10 +93,10 @@ def bench_flood(stack, target):
         register(target, stack.enter_context(http_server(lambda *request: handle(json.loads(request[2])))))
     else:
         register(target, None)
-        stop = threading.Event()
+        consumers, stop = stack.enter_context(ThreadPoolExecutor(WORKERS)), threading.Event()
         stack.callback(stop.set)
-        for _ in range(WORKERS // 4):
-            threading.Thread(target=consume, args=(target, handle, stop), daemon=True).start()
+        for _ in range(WORKERS):
+            consumers.submit(consume, target, handle, stop)
     fill(target, ["flood"], count)
 
     start = time.monotonic()

@@ -1,5 +1,5 @@
-//! The [`BacklogRoom`] of each target, shared between the tasks that accept messages and the one that measures
-//! the stored queues.
+//! The [`BacklogRoom`] of each target, shared between the tasks that accept messages and the one that
+//! measures the stored queues.
 
 use std::collections::HashMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! What the nodes know about the present: bottlenecks, paused tenants, polls, attempts, outboxes and refusals.
+//! What the nodes know about the present: bottlenecks, paused tenants, polls, attempts, outboxes and
+//! refusals.
 
 mod polls;
 

@@ -1206,6 +1206,11 @@ export interface components {
       rate_per_second?: number | null;
       /**
        * Format: int32
+       * @description Most messages of one tenant that are in progress at a time, in the whole cluster; unlimited if left out. Its other messages wait. Only a patch may give 0, which lifts the limit that others have set.
+       */
+      tenant_concurrency?: number | null;
+      /**
+       * Format: int32
        * @description Timeout of a delivery attempt, in milliseconds; default 10,000.
        */
       timeout_ms?: number | null;
@@ -1251,6 +1256,11 @@ export interface components {
        * @description Most deliveries a second, from all nodes together; unlimited if absent.
        */
       rate_per_second?: number | null;
+      /**
+       * Format: int32
+       * @description Most messages of one tenant that are in progress at a time, in the whole cluster; unlimited if absent.
+       */
+      tenant_concurrency?: number | null;
       /**
        * Format: int32
        * @description Timeout of a delivery attempt, in milliseconds.
@@ -1434,7 +1444,7 @@ export interface components {
       /** @description What is wrong, in one sentence. */
       explanation: string;
       /**
-       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `undecided`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `undecided`, `unknown_transactions`, `upgrade_unfinished`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `tenant_paused` or `tenant_limit`.
        * @example circuit_breaker
        */
       kind: string;
@@ -4701,7 +4711,9 @@ export interface components {
       | "fan_out"
       | "backfill"
       | "operator"
-      | "signal";
+      | "signal"
+      | "tenant_paused"
+      | "tenant_limit";
     /** @description The messages of one sender and one tenant. */
     WaitingFlow: {
       /** @description The sender. */
@@ -4713,6 +4725,7 @@ export interface components {
        * @description How many are open, and neither being delivered nor scheduled for later.
        */
       waiting: number;
+      waiting_for?: components["schemas"]["WaitingFor"] | null;
     };
     /** @description The flows with the most messages that wait for a service. */
     WaitingFlowList: {
@@ -4730,7 +4743,7 @@ export interface components {
       action?: string | null;
       /** @description The reason as a sentence. */
       explanation: string;
-      /** @description `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`, `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter). For a participant also `transactions_resume`, and for a saga `operator` and `signal`. */
+      /** @description `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`, `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `tenant_paused`, `tenant_limit`, `turn` or `replay` (it is a dead letter). For a participant also `transactions_resume`, and for a saga `operator` and `signal`. */
       reason: string & (components["schemas"]["WaitReason"] | unknown);
       /**
        * Format: date-time

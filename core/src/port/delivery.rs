@@ -140,8 +140,8 @@ pub trait DeliveryQueue: Send + Sync + 'static {
     /// than it could, it signals the target as due.
     async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
 
-    /// Claims the newest due message of a flow that has not failed yet, whatever its priority: of all messages,
-    /// it is the least likely to be the cause of failures. `None` if there is none.
+    /// Claims the newest due message of a flow that has not failed yet, whatever its priority: of all
+    /// messages, it is the least likely to be the cause of failures. `None` if there is none.
     ///
     /// The flows that are not held back take turns. With `paused_tenant`, only that tenant's flows count, and
     /// its first due message is claimed if all have failed.
@@ -183,8 +183,8 @@ pub trait DeliverySlots: Send + Sync + 'static {
         FlowRules::default()
     }
 
-    /// The messages that this node is pushing to the target. Their leases last longer, until their results are
-    /// written.
+    /// The messages that this node is pushing to the target. Their leases last longer, until their results
+    /// are written.
     fn in_progress(&self, _target: &ServiceName) -> FlowCounts {
         FlowCounts::default()
     }

@@ -1,7 +1,7 @@
 //! Claims by the plans of the [schedulers](crate::schedulers), and keeps each tenant within its limit.
 //!
-//! A claim for a limited target takes that target's advisory lock, counts the leases, and then plans. The lock
-//! lasts until the commit, so the count is exact across nodes.
+//! A claim for a limited target takes that target's advisory lock, counts the leases, and then plans. The
+//! lock lasts until the commit, so the count is exact across nodes.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -28,8 +28,8 @@ pub(super) const PICK_SHARES: &str = include_str!("sql/pick_shares.sql");
 const LOCK_TARGETS: &str = "SELECT set_config('idle_in_transaction_session_timeout', '2s', true), \
      pg_advisory_xact_lock(4855, hashtext(t.target)) FROM unnest($1::text[]) AS t(target)";
 
-/// `$2` is the floor of the leases. The order keeps the planner from a bitmap scan, which would visit the rows
-/// of settled messages again and again.
+/// `$2` is the floor of the leases. The order keeps the planner from a bitmap scan, which would visit the
+/// rows of settled messages again and again.
 pub(super) const COUNT_LEASES: &str = "SELECT l.target, l.flow, count(*) AS count FROM (SELECT d.target, d.flow FROM deliveries d \
       WHERE d.owner IS NOT NULL AND d.lease_end > '-infinity' AND d.lease_end > hub_time($2) AND d.target = ANY ($1::text[]) \
       ORDER BY d.lease_end) AS l GROUP BY l.target, l.flow";

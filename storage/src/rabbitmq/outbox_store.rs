@@ -53,8 +53,8 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// Returns those of these targets that have parked rows that are due.
     async fn targets_with_parked(&self, targets: Vec<ServiceName>) -> Result<Vec<ServiceName>, StoreError>;
 
-    /// Whether the store must choose the next messages of `target`, because its tenants are paused, limited or
-    /// competing. Nothing is published for it then.
+    /// Whether the store must choose the next messages of `target`, because its tenants are paused, limited
+    /// or competing. Nothing is published for it then.
     fn bypasses_broker(&self, target: &ServiceName) -> bool;
 
     /// For each target with due rows, how long the oldest has been due.

@@ -444,8 +444,8 @@ fn earlier(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp
     }
 }
 
-/// Stamps on the leader: the flow of each new message, a claim for those that get a free slot, and the plans of
-/// claims.
+/// Stamps on the leader: the flow of each new message, a claim for those that get a free slot, and the plans
+/// of claims.
 impl Stamper<Command> for Feed {
     /// Nobody could extend a lease while there was no leader, or a frozen one.
     fn first_command(&self, term: u64) -> Option<Submitted<Command>> {

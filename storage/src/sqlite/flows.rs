@@ -1,5 +1,5 @@
-//! Connects the [schedulers](crate::schedulers) to the log: stamps their plans into claims, and tells them what
-//! the applied entries have done.
+//! Connects the [schedulers](crate::schedulers) to the log: stamps their plans into claims, and tells them
+//! what the applied entries have done.
 //!
 //! Applying an entry never asks a scheduler, so replicas need not agree on them. Followers keep theirs, too,
 //! so that their consumers propose nothing for a target whose tenants are all at the limit.
@@ -48,8 +48,8 @@ impl Flows {
         self.leases.lock().clear();
     }
 
-    /// Takes the effects of a batch. Adds to `due` the targets that have got room for a flow which a claim has
-    /// had to skip.
+    /// Takes the effects of a batch. Adds to `due` the targets that have got room for a flow which a claim
+    /// has had to skip.
     pub(super) fn on_applied(
         &self,
         events: Vec<(ServiceName, FlowEvent)>,

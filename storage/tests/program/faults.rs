@@ -172,7 +172,7 @@ async fn with_harness_and_replicas<F: Future<Output = ()>>(
         test(harness).await;
         stop.cancel();
     };
-    tokio::join!(service.run(stop.clone()), run);
+    tokio::join!(Box::pin(service.run(stop.clone())), run);
 }
 
 fn target() -> ServiceName {

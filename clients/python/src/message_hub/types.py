@@ -1390,26 +1390,9 @@ WaitReason: TypeAlias = Literal[
     'backfill',
     'operator',
     'signal',
+    'tenant_paused',
+    'tenant_limit',
 ]
-
-
-class WaitingFlow(TypedDict):
-    """
-    The messages of one sender and one tenant.
-    """
-
-    sender_service: str
-    tenant: NotRequired[str | None]
-    waiting: int
-
-
-class WaitingFlowList(TypedDict):
-    """
-    The flows with the most messages that wait for a service.
-    """
-
-    estimated: bool
-    items: list[WaitingFlow]
 
 
 class WaitingFor(TypedDict):
@@ -1773,6 +1756,7 @@ class DeliveryInput(TypedDict):
     ordering: NotRequired[KeyOrdering | None]
     path: NotRequired[str | None]
     rate_per_second: NotRequired[int | None]
+    tenant_concurrency: NotRequired[int | None]
     timeout_ms: NotRequired[int | None]
 
 
@@ -1790,6 +1774,7 @@ class DeliveryView(TypedDict):
     ordering: NotRequired[KeyOrdering | str]
     path: str
     rate_per_second: NotRequired[int | None]
+    tenant_concurrency: NotRequired[int | None]
     timeout_ms: int
 
 
@@ -2513,6 +2498,26 @@ class TransactionView(TypedDict):
     timeline: list[StepView]
     timeout_seconds: int
     version: int
+
+
+class WaitingFlow(TypedDict):
+    """
+    The messages of one sender and one tenant.
+    """
+
+    sender_service: str
+    tenant: NotRequired[str | None]
+    waiting: int
+    waiting_for: NotRequired[WaitingFor | None]
+
+
+class WaitingFlowList(TypedDict):
+    """
+    The flows with the most messages that wait for a service.
+    """
+
+    estimated: bool
+    items: list[WaitingFlow]
 
 
 AckBatchItem: TypeAlias = LeaseView | Problem

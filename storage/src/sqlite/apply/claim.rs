@@ -252,8 +252,8 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Carries out a plan. The leader has made it before the entries ahead of it were applied, so the limit of
-    /// each tenant is checked here.
+    /// Carries out a plan. The leader has made it before the entries ahead of it were applied, so the limit
+    /// of each tenant is checked here.
     async fn claim_shares(
         &mut self,
         plan: &Plan,

@@ -18,7 +18,8 @@ use crate::sqlite::table::key_locks::{self, KeyLock};
 /// Lower than any place at the end of a key, because the first message takes this number.
 const FRONT_PLACE: i64 = 1;
 
-/// Version 0.5 gave this due time to a message that was to go before all others once it is the head of its key.
+/// Version 0.5 gave this due time to a message that was to go before all others once it is the head of its
+/// key.
 const FRONT_OF_QUEUE: Timestamp = Timestamp::EPOCH;
 
 impl Applier<'_> {

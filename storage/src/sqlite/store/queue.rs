@@ -158,7 +158,7 @@ impl DeliveryQueue for Store {
                 break;
             }
         }
-        let Some(message) = untried.or(search.fallback.map(|(id, _)| id)) else { return Ok(None) };
+        let Some(message) = untried.or_else(|| search.fallback.map(|(id, _)| id)) else { return Ok(None) };
 
         let tenant_limit = ports.feed.slots().flow_rules(target).tenant_limit;
         let command = |owner, term| Command::ClaimOne(ClaimOne { owner, term, message, lease, tenant_limit });

@@ -1,5 +1,5 @@
-//! The background part of the store: turns leadership into signals, lists and measures queues, releases unused claims,
-//! repairs damage, and makes the database file smaller.
+//! The background part of the store: turns leadership into signals, lists and measures queues, releases
+//! unused claims, repairs damage, and makes the database file smaller.
 
 use std::sync::Arc;
 use std::time::Duration;

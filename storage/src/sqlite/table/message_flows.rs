@@ -1,5 +1,5 @@
-//! The table `message_flows`: the flow of each message that was held or has become a dead letter. Its row goes
-//! with that of its message.
+//! The table `message_flows`: the flow of each message that was held or has become a dead letter. Its row
+//! goes with that of its message.
 
 use std::sync::LazyLock;
 

@@ -3,9 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::breaker::{CallPermit, CallSample, Config, Gate, Phase, Probe, ProbeOutcome, Record};
+use hub_core::breaker::{
+    CallPermit, CallSample, CallSubject, Config, Gate, Mode, Phase, Probe, ProbeOutcome, Record,
+};
+use hub_core::concurrency::LoadSignal;
 use hub_core::control::State;
 use hub_core::delivery::Evidence;
+use hub_core::fairness::{TenantCall, TenantKey, TenantOutcome};
 use hub_core::id::NodeId;
 use hub_core::outlier::InstanceLoad;
 use hub_core::port::{BreakerView, Clock};
@@ -13,7 +17,7 @@ use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use tokio::sync::watch;
 
-use super::guard::CallGuard;
+use super::guard::{CallDetails, CallGuard};
 use super::metrics::Metrics;
 use super::table::Handle;
 use super::worker::needs_processing;
@@ -232,5 +236,45 @@ fn a_change_that_concerns_only_transactions_gives_no_work() {
     changed.services.insert(service.name.clone(), Arc::new(service));
     for state in [tripped, changed] {
         assert!(needs_processing(&seen, &state, 0));
+    }
+}
+
+/// Fails as many different messages of one tenant as it takes to pause it.
+fn fail_tenant(handle: &Handle, service: &Service) {
+    for number in 0..Config::default().failure_threshold {
+        let id = uuid::Uuid::from_u128(number.into());
+        let tenant = TenantCall {
+            tenant: TenantKey::new("acme"),
+            name: "acme",
+            subject: CallSubject { id, created_at: Timestamp::EPOCH, is_repeat: false },
+            instance: &service.deliverable().next().unwrap().id,
+            is_trial: false,
+            outcome: TenantOutcome::Failure,
+        };
+        let details = CallDetails {
+            at_instance: Evidence::Failure,
+            load: LoadSignal::Unknown,
+            awaits_earlier_call: false,
+            tenant: Some(tenant),
+        };
+        begin(handle, service).finish_with(&call(Evidence::Failure), details);
+    }
+}
+
+#[test]
+fn no_tenant_is_paused_while_an_operator_wants_everything_delivered() {
+    for mode in [Mode::ForcedClosed, Mode::Observe] {
+        let service = service("hooks", &["http://10.0.0.1"]);
+        let (registry, seen) = watch::channel(State::default());
+        let breakers = handle(seen, Arc::new(HubClock::paused()));
+        fail_tenant(&breakers, &service);
+        assert!(breakers.limit(&service).has_paused_tenants);
+
+        let record = Arc::new(Record { epoch: 1, mode, ..Record::default() });
+        registry.send_modify(|state| drop(state.breakers.insert(service.name.clone(), record)));
+        assert!(!breakers.limit(&service).has_paused_tenants, "{mode:?} ends the pause");
+
+        fail_tenant(&breakers, &service);
+        assert!(!breakers.limit(&service).has_paused_tenants, "{mode:?} allows no new one");
     }
 }
