@@ -42,8 +42,7 @@ const TRACE: Header =
 const MESSAGE: &[Header] = &[
     (
         "Idempotency-Key",
-        "The same on every attempt: the message's id, or for a saga's message a UUID that a retry of the saga keeps. In quotes \
-         if the service registered `delivery.idempotency_key: quoted`.",
+        "The message's id, the same on every attempt. In quotes if the service registered `delivery.idempotency_key: quoted`.",
         ID,
         true,
     ),

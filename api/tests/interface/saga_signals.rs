@@ -354,7 +354,7 @@ async fn a_stuck_saga_is_in_the_overview_of_its_own_managers_only() {
 /// Lets `printer` receive the action of `pay`, and returns a call to one of its routes.
 async fn receive_action(harness: &Harness, id: SagaId) -> impl Fn(&str, Value) -> Call {
     let (fakes, printer) = (&harness.fakes, token("printer", &[Scope::MessagesReceive]));
-    let action = saga(harness, id).message(Formats::V0_6, fakes.clock.now(), Duration::MAX).unwrap();
+    let action = saga(harness, id).message(fakes.clock.now(), Duration::MAX).unwrap();
     let message = action.id;
     fakes.store.accept(vec![action], AcceptMode::Always, fakes.clock.instant()).await.unwrap();
     harness

@@ -34,7 +34,6 @@ impl Derivation {
             schedule,
             tenant,
             strict,
-            work,
             // These describe the original alone.
             saga: _,
             ended_saga: _,
@@ -54,7 +53,6 @@ impl Derivation {
             strict: strict && self == Self::Correction,
             replaces: (self == Self::Correction).then_some(original.id),
             backfill: self == Self::Backfill,
-            work: work.filter(|_| self.is_copy()),
             saga: None,
             ended_saga: None,
             topic_as_of: None,
@@ -174,7 +172,6 @@ mod tests {
             tenant: Some("acme".into()),
             backfill: true,
             ended_saga: Some(SagaId(Uuid::max())),
-            work: Some(id(5)),
         };
         Message {
             id: id(1),
@@ -209,8 +206,8 @@ mod tests {
     #[test]
     fn each_derivation_keeps_exactly_the_fields_that_were_decided_for_it() {
         for (derivation, own) in [
-            (Derivation::Copy, "created_at traceparent work"),
-            (Derivation::Backfill, "created_at traceparent work backfill"),
+            (Derivation::Copy, "created_at traceparent"),
+            (Derivation::Backfill, "created_at traceparent backfill"),
             (Derivation::Resend, "keep_reply topic publication_id"),
             (Derivation::Correction, "keep_reply topic publication_id strict"),
         ] {

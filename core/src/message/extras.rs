@@ -51,9 +51,6 @@ pub struct Extras {
     /// On whose behalf it is sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<Arc<str>>,
-    /// Names the work that a saga asks for. A retry of the saga asks for it again, in another message.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub work: Option<MessageId>,
 }
 
 /// What the message of a saga carries.

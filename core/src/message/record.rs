@@ -6,7 +6,7 @@ use hub_types::message::AttemptView;
 use hub_types::target_reason;
 use serde::{Deserialize, Serialize};
 
-use super::{Extras, Priority, SagaExtras, Status, derived_id};
+use super::{Extras, Priority, SagaExtras, Status};
 use crate::delivery::AttemptOutcome;
 use crate::hold::NEVER_RELEASED;
 use crate::id::{InstanceId, MessageId, NodeId, SagaId, ServiceName};
@@ -64,17 +64,6 @@ impl Message {
     #[must_use]
     pub fn keeps_reply(&self) -> bool {
         self.extras.as_ref().is_some_and(|extras| extras.keep_reply)
-    }
-
-    /// The `Idempotency-Key` of its deliveries: its id, unless other messages can ask for the same work.
-    #[must_use]
-    pub fn delivery_key(&self) -> MessageId {
-        let work = self.extras.as_ref().and_then(|extras| extras.work);
-
-        // Each subscriber of a topic does work of its own, perhaps at the same provider.
-        work.map_or(self.id, |work| {
-            derived_id(work.time(), &[work.0.as_bytes(), self.target.as_str().as_bytes()])
-        })
     }
 
     /// On whose behalf it is sent.

@@ -7,7 +7,6 @@ use hub_types::origin::SagaPhase;
 use serde_json::json;
 
 use super::{Cause, Outcome, Saga};
-use crate::control::Formats;
 use crate::id::MessageId;
 use crate::message::{Extras, NewMessage, Template, derived_id};
 use crate::time::Timestamp;
@@ -22,7 +21,7 @@ impl Saga {
 
     /// That message, to be stored `now`. `None` after an erasure, which waits until the store has it.
     #[must_use]
-    pub fn end_message(&self, formats: Formats, now: Timestamp, max_age: Duration) -> Option<NewMessage> {
+    pub fn end_message(&self, now: Timestamp, max_age: Duration) -> Option<NewMessage> {
         let id = self.end_message_id().filter(|_| self.erased_at.is_none())?;
         let on_end = self.definition.on_end.as_ref()?;
         let template = Template { content: self.end_content(&on_end.content).into(), ..on_end.clone() };
@@ -32,9 +31,7 @@ impl Saga {
             self.definition.steps.iter().find_map(|step| step.action.as_ref()?.correlation_id.as_deref());
         let correlation_id = of_steps.map_or_else(|| self.correlation_id(), str::to_owned);
 
-        // After a restore, a saga can end otherwise than in the lost part, and its sender must learn that.
-        let work = self.work_id(formats, "", self.status().as_str());
-        let extras = Extras { ended_saga: Some(self.id), work, ..Extras::default() };
+        let extras = Extras { ended_saga: Some(self.id), ..Extras::default() };
         Some(NewMessage {
             traceparent: self.definition.traceparent.clone(),
             ..template.to_message(id, &correlation_id, extras, now, max_age)

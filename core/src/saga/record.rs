@@ -7,9 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Definition, Signal, Step, Wait};
-use crate::control::Formats;
 use crate::id::{MessageId, SagaId, ServiceName};
-use crate::message::{Extras, NewMessage, SagaExtras, derived_id};
+use crate::message::{Extras, NewMessage, SagaExtras};
 use crate::origin::{SagaOrigin, SagaPhase};
 use crate::time::Timestamp;
 
@@ -374,7 +373,7 @@ impl Saga {
 
     /// The message of the current move, to be stored `now`. `None` if its step has no action.
     #[must_use]
-    pub fn message(&self, formats: Formats, now: Timestamp, max_age: Duration) -> Option<NewMessage> {
+    pub fn message(&self, now: Timestamp, max_age: Duration) -> Option<NewMessage> {
         let step = self.step()?;
         let template = step.template(self.current.phase)?;
         let origin = SagaOrigin { id: self.id, step: step.name.clone(), phase: self.current.phase };
@@ -384,20 +383,12 @@ impl Saga {
             signals: self.signal_values(),
             waits: step.wait_s.is_some(),
         });
-        let work = self.work_id(formats, step.name.as_str(), self.current.phase.as_str());
-        let extras = Extras { keep_reply: true, saga, work, ..Extras::default() };
+        let extras = Extras { keep_reply: true, saga, ..Extras::default() };
         Some(NewMessage {
             expires_at: self.expires_at(),
             traceparent: self.definition.traceparent.clone(),
             ..template.to_message(self.current.message, &self.correlation_id(), extras, now, max_age)
         })
-    }
-
-    /// See [`Extras::work`]. Unlike the id of a message, it does not depend on when the saga got there, so a
-    /// restored saga finds the one that it has used in the lost part.
-    pub(super) fn work_id(&self, formats: Formats, step: &str, kind: &str) -> Option<MessageId> {
-        let parts = [b"saga work", self.id.0.as_bytes().as_slice(), step.as_bytes(), kind.as_bytes()];
-        (formats >= Formats::V0_6).then(|| derived_id(self.created_at, &parts))
     }
 
     /// The correlation id of its messages that have none of their own.

@@ -1,6 +1,5 @@
 //! The rules of a saga, one by one. The model in `tests/models` checks what they achieve together.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,9 +8,8 @@ use uuid::Uuid;
 
 use super::Outcome::{Delivered, Failed, NotSent, Rejected};
 use super::*;
-use crate::control::Formats;
 use crate::delivery::{self, AttemptResult, RetryPolicy, TargetResponse, TransportError};
-use crate::id::{MessageId, NodeId, SagaId};
+use crate::id::{NodeId, SagaId};
 use crate::message::Status::{Cancelled, DeadLetter, Discarded};
 use crate::message::{self, Attempt, Record, Template};
 use crate::time::Timestamp;
@@ -47,7 +45,7 @@ pub(crate) fn definition(shape: &str) -> Definition {
 }
 
 pub(crate) fn first_message() -> message::NewMessage {
-    after("c", &[]).message(Formats::V0_6, START, DAY).unwrap()
+    after("c", &[]).message(START, DAY).unwrap()
 }
 
 fn after(shape: &str, outcomes: &[Outcome]) -> Saga {
@@ -102,7 +100,7 @@ fn record(status: message::Status, policy: &RetryPolicy, responses: &[TargetResp
     }
 
     Record {
-        message: after("p", &[]).message(Formats::V0_6, START, DAY).unwrap().to_message(),
+        message: after("p", &[]).message(START, DAY).unwrap().to_message(),
         status,
         retry_count: 0,
         processed_at: Some(START),
@@ -258,15 +256,11 @@ fn the_timeout_applies_only_before_the_pivot_and_not_to_a_last_step_that_is_done
         [("cp", "compensating 0", Some(Cause::Timeout)), ("c", "completed", None), ("p-", "running 1", None)]
     {
         let mut saga = after(shape, &[]);
-        assert_eq!(saga.message(Formats::V0_6, START, DAY).unwrap().expires_at.is_some(), shape != "p-");
+        assert_eq!(saga.message(START, DAY).unwrap().expires_at.is_some(), shape != "p-");
         report(&mut saga, Delivered, START.plus(DAY));
         assert_eq!((position(&saga).as_str(), saga.cause), (expected, cause));
     }
-    assert_eq!(
-        after("c", &[Failed]).message(Formats::V0_6, START, DAY).unwrap().expires_at,
-        None,
-        "a compensation"
-    );
+    assert_eq!(after("c", &[Failed]).message(START, DAY).unwrap().expires_at, None, "a compensation");
 }
 
 #[test]
@@ -342,55 +336,10 @@ fn a_message_carries_the_replies_of_the_actions_that_are_done() {
     for (outcome, reply) in [(Delivered, r#"{"n":1e400}"#), (Rejected, r#""no""#)] {
         saga.advance(saga.current.message, Report { reply: Some(reply.into()), ..outcome.into() }, START);
     }
-    let message = saga.message(Formats::V0_6, START, DAY).unwrap().to_message();
+    let message = saga.message(START, DAY).unwrap().to_message();
     assert_eq!(&*message.message_type, "undo");
     assert_eq!(message.saga().unwrap().replies, r#"{"s0":null,"s1":{"n":1e400}}"#);
     assert_eq!(*message.metadata.unwrap(), format!(r#"{{"correlation_id":"saga:{}"}}"#, saga.id));
-}
-
-fn delivery_key(saga: &Saga) -> MessageId {
-    let message =
-        saga.end_message(Formats::V0_6, START, DAY).or_else(|| saga.message(Formats::V0_6, START, DAY));
-    message.unwrap().to_message().delivery_key()
-}
-
-#[test]
-fn a_restored_saga_repeats_its_messages_with_the_delivery_keys_of_the_lost_part() {
-    let finish = |mut saga: Saga, now| {
-        let mut keys = vec![delivery_key(&saga)];
-        while saga.is_active() {
-            report(&mut saga, Delivered, now);
-            keys.push(delivery_key(&saga));
-        }
-        (keys, saga.current.message)
-    };
-    let (lost_keys, lost_message) = finish(announcing(&[]), START);
-
-    let (mut restored, later) = (announcing(&[]), START.plus(DAY));
-    restored.mark_restored(later);
-    restored.retry(restored.current.message, later).unwrap();
-    let (keys, message) = finish(restored, later);
-
-    assert_ne!(message, lost_message);
-    assert_eq!(keys, lost_keys);
-}
-
-#[test]
-fn each_step_phase_and_end_of_a_saga_has_its_own_delivery_key() {
-    let histories: [&[Outcome]; 5] =
-        [&[], &[Delivered], &[Failed], &[Delivered, Delivered], &[Failed, Delivered]];
-    let other = Saga { id: SagaId(Uuid::from_u128(2)), ..announcing(&[]) };
-
-    let sagas = histories.map(announcing).into_iter().chain([other]);
-
-    assert_eq!(sagas.map(|saga| delivery_key(&saga)).collect::<BTreeSet<_>>().len(), 6);
-}
-
-#[test]
-fn the_delivery_key_is_the_message_id_until_the_upgrade_is_finished() {
-    let message = after("c", &[]).message(Formats::V0_5, START, DAY).unwrap().to_message();
-
-    assert_eq!(message.delivery_key(), message.id);
 }
 
 #[test]
@@ -399,7 +348,7 @@ fn the_rejection_of_a_step_that_is_done_by_hand_is_not_passed_on_as_its_reply() 
     let rejection = Report { reply: Some(r#""no""#.into()), ..Rejected.into() };
     assert!(saga.advance(saga.current.message, rejection, START));
     saga.resolve(saga.current.message, resolution(true), START).unwrap();
-    let extras = saga.message(Formats::V0_6, START, DAY).unwrap().extras.unwrap();
+    let extras = saga.message(START, DAY).unwrap().extras.unwrap();
     assert_eq!(extras.saga.as_ref().unwrap().replies, r#"{"s0":null,"s1":null}"#);
 }
 
@@ -444,7 +393,7 @@ fn announcing(outcomes: &[Outcome]) -> Saga {
 }
 
 fn end_content(saga: &Saga) -> Value {
-    serde_json::from_str(&saga.end_message(Formats::V0_6, START, DAY).unwrap().content).unwrap()
+    serde_json::from_str(&saga.end_message(START, DAY).unwrap().content).unwrap()
 }
 
 #[test]

@@ -168,11 +168,9 @@ impl Delivery<'_> {
         if let Some(id) = header(id) {
             headers.insert(CE_ID, id.clone());
             headers.insert(WEBHOOK_ID, id.clone());
-            let key = message.delivery_key();
             let key = match self.service.delivery.idempotency_key {
-                KeyFormat::Bare if key == message.id => Some(id),
-                KeyFormat::Bare => header(&key.to_string()),
-                KeyFormat::Quoted => header(&format!("\"{key}\"")),
+                KeyFormat::Bare => Some(id),
+                KeyFormat::Quoted => header(&format!("\"{}\"", message.id)),
             };
             headers.extend(key.map(|key| (IDEMPOTENCY_KEY, key)));
         }

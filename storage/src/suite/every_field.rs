@@ -56,7 +56,6 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
             erased_at: None,
             tenant: Some("tenant".into()),
             ended_saga: Some(SagaId(id.0)),
-            work: Some(id),
             topic: Some(sender),
             publication_id: Some(id),
             saga: "pay".parse().ok().map(|step| SagaExtras {

@@ -67,8 +67,7 @@ impl<'a> EndAnnouncer<'a> {
 
     fn message(&self, saga: &Saga) -> Option<NewMessage> {
         let target = &saga.definition.on_end.as_ref()?.target;
-        let formats = self.ports.registry.borrow().formats;
-        saga.end_message(formats, self.ports.clock.now(), self.ports.max_age(target))
+        saga.end_message(self.ports.clock.now(), self.ports.max_age(target))
     }
 
     async fn store(&self, messages: &[NewMessage]) -> Result<(), StepError> {

@@ -348,24 +348,6 @@ async fn the_message_of_a_saga_that_a_restore_has_stopped_is_not_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_messages_for_the_same_work_arrive_with_one_idempotency_key() {
-    let target = Target::start(|_| Action::Status(200)).await;
-    let harness = Harness::start(Options::default()).await;
-    harness.register(service("courier", &[&target.url]));
-    let extras = Extras { work: Some(harness.message("courier").id), ..Extras::default() };
-
-    for _ in 0..2 {
-        let id = harness.send(Message { extras: Some(extras.clone().into()), ..harness.message("courier") });
-        harness.wait_status(id, Status::Delivered).await;
-    }
-
-    let requests = target.requests();
-    assert_eq!(requests[0].headers["idempotency-key"], requests[1].headers["idempotency-key"]);
-    assert_ne!(requests[0].headers["webhook-id"], requests[1].headers["webhook-id"]);
-    harness.finish().await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_publication_is_not_sent_to_a_service_that_has_the_name_of_its_topic() {
     let target = Target::start(|_| Action::With(200, "x-any", "1".to_owned())).await;
     let harness = Harness::start(Options::default()).await;
