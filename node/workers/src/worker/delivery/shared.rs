@@ -12,7 +12,7 @@ use hub_core::fairness::{FlowCounts, FlowRules};
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::message::Message;
 use hub_core::port::{Check, Claimed, Clock, DeliverySlots};
-use hub_core::registry::{DeliveryMode, Service};
+use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -99,10 +99,13 @@ impl DeliverySlots for Handle {
     fn flow_rules(&self, target: &ServiceName) -> FlowRules {
         let Some(service) = self.0.service(target) else { return FlowRules::default() };
 
-        let is_pushed = service.delivery.mode == DeliveryMode::Push;
         FlowRules {
             tenant_limit: service.delivery.tenant_concurrency.map(u32::from),
-            paused: if is_pushed { self.0.breakers.paused_tenants(target) } else { imbl::OrdSet::new() },
+            paused: if service.is_pushed() {
+                self.0.breakers.paused_tenants(target)
+            } else {
+                imbl::OrdSet::new()
+            },
         }
     }
 
