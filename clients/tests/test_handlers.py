@@ -100,6 +100,16 @@ def test_a_delay_for_one_message_lets_the_others_pass(hub, target):
     assert delayed["retry_count"] == 1
 
 
+def test_a_snooze_uses_no_retry_and_only_the_last_one_is_stored(request, hub, target):
+    if request.node.callspec.params["target"].startswith("go:"):
+        pytest.skip("the Go SDK has no snooze")
+
+    message = ended(hub, hub.send(target, "snooze-twice", None, max_retries=0))
+
+    assert (message["status"], message["retry_count"]) == ("delivered", 0)
+    assert [attempt["error_class"] for attempt in message["attempts"]] == ["snoozed", None]
+
+
 def test_a_failed_attempt_names_the_code_line_and_the_host(hub, target):
     [attempt] = ended(hub, hub.send(target, "fail-once", "bug", max_retries=0))["attempts"]
     host = re.escape(socket.gethostname())

@@ -38,11 +38,11 @@ pub(crate) struct Advice {
     pub(crate) instance: Option<String>,
 }
 
-/// Explains the last attempt to deliver a message; `None` if there was none, or it succeeded.
+/// Explains the last attempt to deliver a message; `None` if there was none, or it did not fail.
 pub(crate) fn advise(message: &MessageView<'_>) -> Option<Advice> {
     let target = &message.target_service;
     let last = message.last_attempt()?;
-    if last.outcome == "delivered" {
+    if last.outcome == "delivered" || last.error_class.as_deref() == Some("snoozed") {
         return None;
     }
     let (cause, step, cure) = match last.http_status {

@@ -176,6 +176,12 @@ const ALL: [Webhook; 7] = [
                 None,
             ),
             (
+                "423",
+                "Not now: only this message waits. With the header `Hub-Snooze: SECONDS` (1 to 43200), it uses no retry. With \
+                     only `Retry-After`, it uses one.",
+                None,
+            ),
+            (
                 "429",
                 "Too busy: another instance gets the message. If there is none, it waits for as long as `Retry-After` says, \
                      at most five minutes. 503 with `Retry-After` means the same.",

@@ -65,6 +65,7 @@ mod server;
 mod service_options;
 mod services;
 mod setting_owners;
+mod snoozes;
 mod stats;
 mod target_reasons;
 mod teams;

@@ -39,7 +39,7 @@ fn error_text(attempt: &AttemptView) -> String {
         ("delivered", _) => String::new(),
         (_, Some("lease_expired")) if is_consumer(attempt) => "the lease expired without an ack".to_owned(),
         (_, Some("lease_expired")) => "the node is gone; the message may have arrived".to_owned(),
-        (_, Some(class)) if !is_consumer(attempt) => class.to_owned(),
+        (_, Some(class)) if class == "snoozed" || !is_consumer(attempt) => class.to_owned(),
         _ => truncate(&one_line(attempt.response.as_deref().unwrap_or_default())),
     }
 }

@@ -27,6 +27,7 @@ pub use hub_types::breaker::{BreakerConfigInput, BreakerInput, ModeInput, ResetI
 pub use hub_types::cluster::{DrainInput, TransferInput};
 pub use hub_types::consumer::{
     AckBatchInput, AckInput, ExtendInput, LeaseView, NackInput, ReceiveInput, ReceivedBatch, ReceivedMessage,
+    SnoozeInput,
 };
 pub use hub_types::enums::{
     BodyFormat, DeliveryMode, Group, HealthCheckKind, JobAction, KeyForm, KeyOrdering, SagaResolution,

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use hub_types::consumer::AttemptAck;
+use hub_types::consumer::{AttemptAck, NackBody};
 use serde::{Deserialize, Serialize};
 
 use super::{
     AcceptedView, AckInput, Call, Client, Error, ExtendInput, LeaseView, MessageId, MessageInput,
     MessageOutcomeView, MessageStatus, MessageView, NackInput, ReceiveInput, ReceivedBatch, ReceivedMessage,
-    segment,
+    SnoozeInput, segment,
 };
 
 const MESSAGES: &str = "/api/v1/messages";
@@ -123,6 +123,27 @@ impl Messages<'_> {
         Ok(self.client.send(post(format!("{MESSAGES}/{id}/nack"), input)?).await?.json()?)
     }
 
+    /// Returns a leased message for later, without using a retry. A hub before version 0.6 uses one.
+    pub async fn snooze(self, id: MessageId, input: &SnoozeInput) -> Result<LeaseView, MessageError> {
+        let path = format!("{MESSAGES}/{id}/nack");
+        let body = NackBody {
+            attempt: input.attempt,
+            delay_seconds: Some(input.delay_seconds),
+            reject: false,
+            snooze: true,
+            reason: input.reason.clone(),
+        };
+
+        let response = match self.client.send(post(path.clone(), &body)?).await {
+            // An older node does not know the field.
+            Err(error) if refuses_field(&error, "/snooze") => {
+                self.client.send(post(path, &NackBody { snooze: false, ..body })?).await?
+            }
+            result => result?,
+        };
+        Ok(response.json()?)
+    }
+
     /// Extends a lease.
     pub async fn extend(self, id: MessageId, input: &ExtendInput) -> Result<LeaseView, MessageError> {
         Ok(self.client.send(post(format!("{MESSAGES}/{id}/extend"), input)?).await?.json()?)
@@ -150,6 +171,10 @@ impl From<SendResponse> for AcceptedView {
             accepted
         }
     }
+}
+
+fn refuses_field(error: &Error, pointer: &str) -> bool {
+    error.problem().is_some_and(|problem| problem.errors.iter().any(|field| field.pointer == pointer))
 }
 
 fn post(path: String, body: &impl Serialize) -> serde_json::Result<Call> {

@@ -14,6 +14,7 @@ import {
   Receiver,
   Reject,
   Retry,
+  Snooze,
   SQLiteDatabase,
 } from "message-hub";
 import pg from "pg";
@@ -92,6 +93,10 @@ receiver.on("fail-once", ({ attempt, content }) => {
 
 receiver.on("postpone", ({ content }) => {
   throw new Retry({ afterSeconds: 240, onlyThis: content });
+});
+
+receiver.on("snooze-twice", ({ attempt }) => {
+  if (attempt <= 2) throw new Snooze({ afterSeconds: 1 });
 });
 
 receiver.on("job", async ({ content, signal }) => {

@@ -23,6 +23,7 @@ from message_hub import (
     Receiver,
     Reject,
     Retry,
+    Snooze,
     SQLiteDatabase,
     outgoing,
 )
@@ -103,6 +104,12 @@ def fail_once(message):
 @receiver.on("postpone")
 def postpone(message):
     raise Retry(after=240, only_this=message.content)
+
+
+@receiver.on("snooze-twice")
+def snooze_twice(message):
+    if message.attempt <= 2:
+        raise Snooze(after=1)
 
 
 def job(message):

@@ -20,6 +20,7 @@ export { MemoryInbox, type Inbox } from "./inbox.js";
 export {
   Reject,
   Retry,
+  Snooze,
   type Handler,
   type Message,
   type MessageOptions,

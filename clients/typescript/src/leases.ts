@@ -90,10 +90,14 @@ export class Leases {
     }
   }
 
-  async nack({ id, attempt }: Lease, { kind, reason, delaySeconds, unreadable }: Failure): Promise<void> {
+  async nack({ id, attempt }: Lease, failure: Failure): Promise<void> {
+    const { kind, reason, delaySeconds, snooze, unreadable } = failure;
+    const target = path("messages", id, "nack");
     const body = { attempt, reject: kind === "rejected", reason, delay_seconds: delaySeconds };
+    if (snooze) return this.#post(target, body, { snooze });
+
     const headers = unreadableHeaders(unreadable);
-    await this.transport.run("POST", path("messages", id, "nack"), { body, headers, signal: this.signal });
+    await this.transport.run("POST", target, { body, headers, signal: this.signal });
   }
 
   /** Returns a message whose handler has not begun. */
@@ -132,7 +136,7 @@ export class Leases {
     });
   }
 
-  /** `newer` has the fields that a hub before 0.4 refuses. */
+  /** `newer` has the fields that an older hub refuses. */
   async #post<T>(target: string, body: object, newer: object = {}): Promise<T> {
     try {
       return await this.transport.run<T>("POST", target, {

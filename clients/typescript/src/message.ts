@@ -76,6 +76,24 @@ export class Retry extends Error {
   }
 }
 
+/**
+ * Throw it to get the message again in `afterSeconds`, without using a retry. Other messages go on.
+ *
+ * A hub before 0.6 uses a retry.
+ */
+export class Snooze extends Retry {
+  override name = "Snooze";
+  declare readonly afterSeconds: number;
+
+  constructor(options: { afterSeconds: number; reason?: string }) {
+    if (typeof options?.afterSeconds !== "number")
+      throw new TypeError("Snooze needs a delay: new Snooze({ afterSeconds: 60 })");
+
+    const { afterSeconds, reason = "the handler snoozed the message" } = options;
+    super({ afterSeconds, reason, onlyThis: true });
+  }
+}
+
 /** Throw it with a reason to make the message a dead letter, or to say no in a transaction or saga. */
 export class Reject extends Error {
   override name = "Reject";

@@ -5,7 +5,7 @@ import { types } from "node:util";
 import { AbortedError, currentAttempt, type Attempt } from "./attempt.js";
 import type { Logger } from "./config.js";
 import { isLazy, isThenable, NotAwaitedError, stringify } from "./json.js";
-import { Reject, Retry, type Message } from "./message.js";
+import { Reject, Retry, Snooze, type Message } from "./message.js";
 import { describeOrigin } from "./origin.js";
 import { unreadablePart, type UnreadablePart } from "./unreadable.js";
 
@@ -32,6 +32,8 @@ export interface Failure {
   delaySeconds?: number;
   /** Whether the instance takes other messages during the delay. */
   onlyThis?: boolean;
+  /** Whether the delay uses no retry. */
+  snooze?: boolean;
   /** From 0.5 on, the hub acts on this instead of `kind`. */
   unreadable?: UnreadablePart;
 }
@@ -47,6 +49,10 @@ export function classify(id: string, error: unknown, logger: Logger): Failure {
   if (error instanceof AbortedError) {
     logger.warn(`${id} is not done: ${reason}`);
     if (!error.isCutOff) return { kind: "error", reason };
+  }
+  if (error instanceof Snooze) {
+    const delaySeconds = Math.ceil(Math.min(Math.max(error.afterSeconds, 1), MAX_DELAY_SECONDS));
+    return { kind: "retry", reason, delaySeconds, onlyThis: true, snooze: true };
   }
   if (error instanceof Retry) {
     const after = error.afterSeconds;

@@ -164,7 +164,12 @@ function toResponse(outcome: Outcome): Response {
   if (typeof outcome === "string")
     return new Response(outcome, { headers: { "content-type": "application/json" } });
 
-  const { kind, reason, delaySeconds, onlyThis, unreadable } = outcome;
+  const { kind, reason, delaySeconds, onlyThis, snooze, unreadable } = outcome;
+  if (snooze) {
+    // A hub before 0.6 knows only `Retry-After`.
+    const delay = String(delaySeconds);
+    return errorResponse(423, reason, { "hub-snooze": delay, "retry-after": delay });
+  }
   if (delaySeconds)
     return errorResponse(onlyThis ? 423 : 429, reason, { "retry-after": String(delaySeconds) });
   // Unlike a 5xx, none of 409, 423 and 429 counts against the circuit breaker.

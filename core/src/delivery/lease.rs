@@ -80,7 +80,9 @@ pub struct Nack {
     pub delay: Option<Duration>,
     /// Whether no retry can succeed.
     pub reject: bool,
-    /// What the consumer could not read. If this is set, the hub decides instead of `delay` and `reject`.
+    /// Whether `delay` uses no retry. Set it only if [that is allowed](super::Snooze::is_allowed).
+    pub snooze: bool,
+    /// What the consumer could not read. If this is set, the hub decides instead of the fields above.
     pub unreadable: Option<Unreadable>,
     /// The response of the attempt. It may quote the content, so it is not part of the error message.
     pub reason: Option<Arc<str>>,
@@ -92,6 +94,12 @@ impl Nack {
     #[must_use]
     pub const fn sets_delay(&self) -> bool {
         self.delay.is_some() && self.unreadable.is_none()
+    }
+
+    /// Whether it snoozes the message.
+    #[must_use]
+    pub const fn is_snooze(&self) -> bool {
+        self.snooze && self.sets_delay() && !self.reject
     }
 }
 
@@ -148,7 +156,7 @@ impl ConsumerLease {
         Settlement { urgent: true, ..Settlement::without_attempt(self.claim(now), SettleOutcome::Released) }
     }
 
-    /// The settlement of a nack: a retry while `max_retries` allows one, or else a dead letter.
+    /// The settlement of a nack: a snooze, a retry while `max_retries` allows one, or else a dead letter.
     /// `random_below` returns a random number below its argument, for the jitter.
     pub fn nack(
         &self,
@@ -168,6 +176,7 @@ impl ConsumerLease {
 
         let retry = match nack.unreadable {
             Some(part) => part.retry(state, policy, random_below),
+            None if nack.is_snooze() => Ok(Retry { delay: nack.delay.unwrap_or_default(), counted: false }),
             None if nack.reject => Err(DeadReason::Rejected),
             None if self.retry_count >= max_retries => Err(DeadReason::Exhausted),
             None => Ok(Retry::counted(
@@ -182,9 +191,12 @@ impl ConsumerLease {
         let (result, error) = match (retry, nack.unreadable) {
             (Err(DeadReason::Rejected), _) => (AttemptOutcome::Rejected, "the consumer rejected it"),
             (_, Some(part)) => (AttemptOutcome::Failed, part.describe()),
+            (_, None) if nack.is_snooze() => (AttemptOutcome::Failed, "the consumer snoozed it"),
             (_, None) => (AttemptOutcome::Failed, "the consumer returned it with a nack"),
         };
-        let error_class = if nack.sets_delay() && retry.is_ok() {
+        let error_class = if nack.is_snooze() {
+            Some(Attempt::SNOOZED)
+        } else if nack.sets_delay() && retry.is_ok() {
             Some(Attempt::RETRY_AFTER)
         } else {
             nack.unreadable.map(Unreadable::error_class)
@@ -276,6 +288,16 @@ mod tests {
             assert_eq!(delayed.outcome, retry_in(seconds));
             assert_eq!(delayed.attempt.unwrap().error_class.as_deref(), Some("retry_after"));
         }
+    }
+
+    #[test]
+    fn a_snooze_needs_no_retry_and_uses_none() {
+        let delay = Duration::from_secs(60);
+
+        let snoozed = nack(Nack { delay: Some(delay), snooze: true, ..Nack::default() }, 0);
+
+        assert_eq!(snoozed.outcome, SettleOutcome::RetryAt { at: NOW.plus(delay), counted: false });
+        assert!(snoozed.attempt.unwrap().is_snooze());
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod lease;
 mod outcome;
 mod retry;
 mod retry_budget;
+mod snooze;
 mod unreadable;
 
 pub use admission::{Admission, may_call};
@@ -18,4 +19,5 @@ pub use outcome::{
 };
 pub use retry::{RetryPolicy, retry_before_expiry};
 pub use retry_budget::RetryBudget;
+pub use snooze::Snooze;
 pub use unreadable::{RetryState, Unreadable};

@@ -8,11 +8,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::unreadable::{Retry, RetryState, Unreadable};
-use super::{MAX_LEASE, RetryPolicy};
+use super::{MAX_LEASE, RetryPolicy, Snooze};
 use crate::time::Timestamp;
 
 const INVALID_DEFERRAL_ERROR: &str =
     "the target answered with `Hub-Defer`, which must be a whole number of seconds from 1 to 43200";
+const INVALID_SNOOZE_ERROR: &str =
+    "the target answered with `Hub-Snooze`, which must be a whole number of seconds from 1 to 43200";
 
 /// How an attempt ended, for its row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -320,7 +322,9 @@ pub struct AttemptResult {
     pub error: Option<Arc<str>>,
     /// What the target could not read.
     pub unreadable: Option<Unreadable>,
-    /// The target has asked for a delay of only this message (423 with `Retry-After`).
+    /// The target has snoozed the message.
+    pub is_snoozed: bool,
+    /// The target has asked for a delay of only this message (423 with `Retry-After` or `Hub-Snooze`).
     delays_only_this: bool,
     /// The target refused the hub's credentials or signature (401).
     is_unauthorized: bool,
@@ -363,6 +367,35 @@ impl AttemptResult {
         Self::from_class(class, error, policy, (retries_done, max_retries), now, random_below)
     }
 
+    /// Reads a 423 with the header `Hub-Snooze`. The other arguments are those of [`Self::from_response`].
+    pub fn from_snooze(
+        snooze: Snooze,
+        policy: &RetryPolicy,
+        retries_done: u32,
+        max_retries: u32,
+        now: Timestamp,
+        random_below: impl FnOnce(u64) -> u64,
+    ) -> Self {
+        let failed = ResponseClass::retry(AttemptOutcome::Failed, Evidence::Success, None);
+        let (class, error) = match snooze {
+            Snooze::Free(delay) => {
+                let final_outcome = Some(Outcome::RetryAt { at: now.plus(delay), counted: false });
+                let class = ResponseClass { final_outcome, delays_only_this: true, ..failed };
+                (class, Some("the target snoozed it".into()))
+            }
+            Snooze::Counted(delay) => {
+                let response = TargetResponse::Http { status: Snooze::STATUS, retry_after: Some(delay) };
+                (classify(&response, policy), describe(&response))
+            }
+            Snooze::Invalid => (failed, Some(INVALID_SNOOZE_ERROR.into())),
+        };
+
+        Self {
+            is_snoozed: matches!(snooze, Snooze::Free(_)),
+            ..Self::from_class(class, error, policy, (retries_done, max_retries), now, random_below)
+        }
+    }
+
     /// Reads an error response with the header `Hub-Unreadable`. Its status decides nothing.
     pub fn from_unreadable(
         unreadable: Unreadable,
@@ -391,6 +424,7 @@ impl AttemptResult {
             cooldown: None,
             error: Some(error),
             unreadable: Some(unreadable),
+            is_snoozed: false,
             is_unauthorized: false,
             delays_only_this: false,
         }
@@ -455,6 +489,7 @@ impl AttemptResult {
             cooldown,
             error,
             unreadable: None,
+            is_snoozed: false,
             is_unauthorized,
             delays_only_this,
         }
@@ -487,7 +522,7 @@ impl Deferral {
 struct ResponseClass {
     attempt: AttemptOutcome,
     evidence: Evidence,
-    /// What becomes of the message, unless it is tried again.
+    /// What becomes of the message, unless the rules for retries decide.
     final_outcome: Option<Outcome>,
     /// How long the target asked to be left alone.
     retry_after: Option<Duration>,

@@ -139,7 +139,8 @@ pub struct Record {
     /// Who is making an attempt now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<ClaimHolder>,
-    /// All attempts that ended, oldest first. Empty in lists, unless the caller has loaded the last one.
+    /// The attempts that ended, oldest first; of its snoozes only the last. Empty in lists, unless the caller
+    /// has loaded the last one.
     pub attempts: Vec<Attempt>,
 }
 
@@ -157,6 +158,13 @@ impl Record {
     pub fn target_reason(&self) -> Option<String> {
         let last = self.attempts.last().filter(|_| self.has_failed())?;
         target_reason::from_response(last.response.as_deref()?)
+    }
+
+    /// Whether it is open, and its last attempt ended with a snooze. Needs that attempt.
+    #[must_use]
+    pub fn is_snoozed(&self) -> bool {
+        matches!(self.status, Status::Retrying | Status::Delivering)
+            && self.attempts.last().is_some_and(Attempt::is_snooze)
     }
 
     /// Whether it is a strict dead letter, which blocks its ordering key until it expires.
@@ -227,7 +235,7 @@ pub struct Attempt {
     /// HTTP status, if the target answered.
     pub http_status: Option<u16>,
     /// The class of transport error, if it did not; [`Self::RETRY_AFTER`] if the next attempt waits because
-    /// the target asked.
+    /// the target asked; [`Self::SNOOZED`] if that wait uses no retry.
     pub error_class: Option<Arc<str>>,
     /// First KiB of the response body, or all of a reply.
     pub response: Option<Arc<str>>,
@@ -256,8 +264,18 @@ impl Attempt {
     /// The error class of an answer with a `Retry-After` that the next attempt keeps to.
     pub const RETRY_AFTER: &str = "retry_after";
 
+    /// The error class of an attempt that ended with a [snooze](crate::delivery::Snooze).
+    pub const SNOOZED: &str = "snoozed";
+
     /// The error class of a response that was to be kept as a reply, but is too long, incomplete or not text.
     pub const REPLY_CUT: &str = "reply_cut";
+
+    /// Whether it ended with a snooze. Nothing limits their number, so stores keep only the last snooze of a
+    /// message.
+    #[must_use]
+    pub fn is_snooze(&self) -> bool {
+        self.error_class.as_deref() == Some(Self::SNOOZED)
+    }
 
     /// Whether its response lists the subscribers of a publication. Only the fan-out delivers as a node
     /// without calling an instance, so no target's response can pass for that.

@@ -208,7 +208,7 @@ pub enum RetryScope {
     Nacked,
     /// Those whose next attempt the hub has planned.
     Planned,
-    /// Also those for which the target asked for time with `Retry-After`.
+    /// Also those for which the target asked for time, with `Retry-After` or a snooze.
     All,
 }
 

@@ -92,7 +92,9 @@ const fn is_unsent(attempt: &Attempt) -> bool {
 /// Only a client error says that a request had no effect, and not the two with which proxies give up on one.
 fn may_have_acted(attempt: &Attempt) -> bool {
     let is_client_error = |status| (400..500).contains(&status) && !matches!(status, 408 | 499);
-    !is_unsent(attempt) && !attempt.http_status.is_some_and(is_client_error)
+
+    // A handler may snooze while work that it has begun goes on. Its earlier snoozes are not stored, either.
+    attempt.is_snooze() || (!is_unsent(attempt) && !attempt.http_status.is_some_and(is_client_error))
 }
 
 /// Whether a client error is about this message. A 404, a 429 and a release that cannot read it may pass, and

@@ -139,10 +139,38 @@ pub struct AckBatchInput {
 }
 
 /// Why the work on a message failed, and what should follow.
+// The client has released it, so it cannot get new fields. The API has `NackBody`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[cfg_attr(feature = "openapi", schema(example = json!({"attempt": 1, "reason": "the printer is out of paper"})))]
 pub struct NackInput {
+    /// The `attempt` of the message as you received it.
+    pub attempt: u32,
+    /// The time until the retry; default: the service's backoff. Not allowed with `reject`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delay_seconds: Option<u32>,
+    /// No retry can succeed: the message becomes the dead letter `rejected`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reject: bool,
+    /// What went wrong. It is shown as the response of the attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// A delay of a message that uses no retry.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SnoozeInput {
+    /// The `attempt` of the message as you received it.
+    pub attempt: u32,
+    /// The time until the next attempt, from 1 to 43,200.
+    pub delay_seconds: u32,
+    /// Why the message must wait. It is shown as the response of the attempt.
+    pub reason: Option<String>,
+}
+
+/// Why the work on a message failed, and what should follow.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = NackInput))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"attempt": 1, "reason": "the printer is out of paper"})))]
+pub struct NackBody {
     /// The `attempt` of the message as you received it.
     #[cfg_attr(feature = "openapi", schema(minimum = 1))]
     pub attempt: u32,
@@ -154,6 +182,11 @@ pub struct NackInput {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub reject: bool,
+    /// The delay uses no retry. Needs `delay_seconds` of at least 1.
+    // Nodes before 0.6 refuse it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub snooze: bool,
     /// What went wrong. It is shown as the response of the attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(max_length = 1024))]

@@ -76,12 +76,13 @@ enums! {
     }
 
     /// Why a target gave no answer. `retry_after`: it asked for a pause. `reply_cut`: its reply was not kept.
-    /// `damaged`: the node's copy of the message is damaged.
+    /// `damaged`: the node's copy of the message is damaged. `snoozed`: it asked for a delay that uses no
+    /// retry.
     ErrorClass {
         NameNotFound = "name_not_found", Connect = "connect", ConnectTimeout = "connect_timeout", Tls = "tls",
         Broken = "broken", Timeout = "timeout", Guarded = "guarded", Proxy = "proxy", Local = "local",
         LeaseExpired = "lease_expired", RetryAfter = "retry_after", ReplyCut = "reply_cut",
-        Damaged = "damaged",
+        Damaged = "damaged", Snoozed = "snoozed",
     }
 
     /// Why the hub gave up on a message.
@@ -98,7 +99,7 @@ enums! {
         RetryAfter = "retry_after", HubFault = "hub_fault", Schedule = "schedule", Retry = "retry",
         Turn = "turn", Replay = "replay", Ack = "ack", Consumer = "consumer", OrderingKey = "ordering_key",
         FanOut = "fan_out", Backfill = "backfill", Operator = "operator", Signal = "signal",
-        TenantPaused = "tenant_paused", TenantLimit = "tenant_limit",
+        TenantPaused = "tenant_paused", TenantLimit = "tenant_limit", Snooze = "snooze",
     }
 
     /// The limit that keeps due messages of a service waiting.

@@ -235,7 +235,8 @@ pub struct AttemptView {
     #[cfg_attr(feature = "openapi", schema(required = true))]
     pub http_status: Option<u16>,
     /// The class of transport error, if it did not; `retry_after` if the next attempt waits because the
-    /// target asked for it; `reply_cut` if the reply was too long, incomplete or not text.
+    /// target asked for it; `snoozed` if that wait uses no retry; `reply_cut` if the reply was too long,
+    /// incomplete or not text.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::ErrorClass>, required = true))]
     pub error_class: Option<Arc<str>>,
     /// First KiB of the answer's body, or all of a reply.
@@ -300,8 +301,8 @@ pub struct WaitingFor {
     /// `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet),
     /// `ordering_key`, `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`,
     /// `service_resume`, `instance`, `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`,
-    /// `tenant_paused`, `tenant_limit`, `turn` or `replay` (it is a dead letter). For a participant also
-    /// `transactions_resume`, and for a saga `operator` and `signal`.
+    /// `snooze`, `tenant_paused`, `tenant_limit`, `turn` or `replay` (it is a dead letter). For a participant
+    /// also `transactions_resume`, and for a saga `operator` and `signal`.
     #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::WaitReason))]
     pub reason: Cow<'static, str>,
     /// When the wait ends by itself; absent if something has to happen first.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use hub_core::delivery::{TransportError, Unreadable};
+use hub_core::delivery::{Snooze, TransportError, Unreadable};
 use hub_core::reloadable::Reloadable;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
@@ -131,6 +131,8 @@ pub struct CallResponse {
     pub retry_after: Option<String>,
     /// `Hub-Defer`, as received, if the status is 2xx: the target has not finished its work.
     pub defer: Option<String>,
+    /// `Hub-Snooze`, as received, if the status is 423.
+    pub snooze: Option<HeaderValue>,
     /// `Hub-Unreadable`, as received, unless the status is 2xx.
     pub unreadable: Option<HeaderValue>,
     /// The first bytes of the body, as many as the call keeps.
@@ -243,6 +245,7 @@ impl Outbound {
                     status,
                     retry_after: None,
                     defer: None,
+                    snooze: None,
                     unreadable: None,
                     body: Bytes::new(),
                 };
@@ -272,11 +275,17 @@ impl Outbound {
 
         let defer = head.headers.get(HUB_DEFER).filter(|_| head.status.is_success());
         let defer = defer.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+        let snooze = if head.status.as_u16() == Snooze::STATUS {
+            head.headers.get(Snooze::HEADER).cloned()
+        } else {
+            None
+        };
         let unreadable = head.headers.get(Unreadable::HEADER).filter(|_| !head.status.is_success()).cloned();
         let response = CallResponse {
             status: head.status.as_u16(),
             retry_after,
             defer,
+            snooze,
             unreadable,
             body: body.freeze(),
         };

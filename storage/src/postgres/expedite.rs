@@ -26,6 +26,7 @@ pub(super) async fn expedite_retries(
             .bind(Attempt::RETRY_AFTER)
             .bind(i64::from(limit))
             .bind(retries.max_free_attempts())
+            .bind(Attempt::SNOOZED)
     };
     let rows = execute_with_retry(inner, "making retries due", deadline, &mut false, query).await?;
     if !rows.is_empty() {

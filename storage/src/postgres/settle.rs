@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use hub_core::delivery::{SettleOutcome, Settlement};
+use hub_core::delivery::{SettleOutcome, Settlement, Snooze};
 use hub_core::fairness::FlowCounts;
 use hub_core::id::{MessageId, NodeId};
-use hub_core::message::Status;
+use hub_core::message::{Attempt, Status};
 use hub_core::port::StoreError;
 use hub_core::time::Timestamp;
 use sqlx::Postgres;
@@ -44,6 +44,8 @@ pub(super) static FINISH: LazyLock<String> = LazyLock::new(|| {
 pub(super) static REQUEUE: LazyLock<String> = LazyLock::new(|| {
     format!(
         include_str!("sql/requeue.sql"),
+        snoozed = Attempt::SNOOZED,
+        overdue_delay_ms = Snooze::OVERDUE_DELAY.as_millis(),
         attempt_arrays = attempts::COLUMNS.arrays(FIRST_ATTEMPT_ARRAY),
         attempt_inputs = attempts::COLUMNS.qualified("i"),
         attempt_values = attempts::COLUMNS.values("r"),

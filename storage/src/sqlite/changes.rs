@@ -48,6 +48,7 @@ impl ChangeSet {
         message_flows::upsert(connection, &self.flows).await?;
         deliveries::delete(connection, &self.closed).await?;
         deliveries::upsert(connection, &self.open).await?;
+        attempts::delete_replaced_snoozes(connection, &self.attempts).await?;
         attempts::upsert(connection, &self.attempts).await?;
         write_keys(connection, self.keys, self.replaced_keys).await?;
         audit::insert(connection, &self.audits).await?;

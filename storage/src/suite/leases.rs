@@ -40,12 +40,12 @@ impl Harness {
         }
     }
 
-    async fn lease(&self, id: MessageId, attempt: u32) -> Result<ConsumerLease, Failure> {
+    pub(super) async fn lease(&self, id: MessageId, attempt: u32) -> Result<ConsumerLease, Failure> {
         let found = ConsumerLease::find(id, &self.summary(id).await?, attempt);
         found.map_err(|refusal| Failure::new(format!("no lease: {refusal:?}")))
     }
 
-    async fn settle_lease(&self, settlement: Settlement) -> Result<bool, Failure> {
+    pub(super) async fn settle_lease(&self, settlement: Settlement) -> Result<bool, Failure> {
         Ok(self.consumers.settle_leases(vec![settlement], self.deadline()).await? == [true])
     }
 

@@ -30,6 +30,7 @@ mod retention;
 mod schedule;
 mod settle;
 pub mod shared_cache;
+mod snooze;
 mod sweep;
 
 use std::future::Future;
@@ -248,6 +249,11 @@ pub fn cases() -> Vec<Case> {
         probe::a_probe_is_the_newest_due_message_that_has_not_failed,
         probe::a_message_that_was_a_probe_is_not_claimed_again,
         probe::a_claim_carries_the_error_of_the_previous_attempt,
+        snooze::a_message_keeps_its_failures_and_only_its_last_snooze,
+        snooze::a_repeated_snooze_takes_effect_once,
+        snooze::only_an_operator_ends_a_snooze_early,
+        snooze::a_message_that_is_snoozed_after_its_max_age_waits_for_the_sweep,
+        snooze::a_snoozed_message_expires,
         sweep::expires,
         sweep::buries_the_old,
         sweep::prunes_what_is_final,

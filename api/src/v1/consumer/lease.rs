@@ -8,14 +8,14 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use hub_core::delivery::{
-    Ack, ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome, Settlement, Unreadable,
+    Ack, ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome, Settlement, Snooze, Unreadable,
 };
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Summary};
 use hub_core::port::Consistency;
 use hub_core::saga::Cause;
-use hub_types::consumer::{ExtendInput, NackInput};
+use hub_types::consumer::{ExtendInput, NackBody};
 use utoipa::ToSchema;
 
 use super::audit::ConsumerAudit;
@@ -34,8 +34,9 @@ const MAX_LEASE_SECONDS: u32 = MAX_LEASE.as_secs() as u32;
 /// Return a message
 ///
 /// Ends the attempt of a pulled or deferred message as failed. The message is retried by its service's rules,
-/// or becomes a dead letter if it has no retry left or `reject` is set. 409 says that the attempt has ended
-/// already, for example with its lease.
+/// or becomes a dead letter if it has no retry left or `reject` is set. With `snooze`, it waits for
+/// `delay_seconds` and uses no retry. 409 says that the attempt has ended already, for example with its
+/// lease.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/{id}/nack",
@@ -45,7 +46,7 @@ const MAX_LEASE_SECONDS: u32 = MAX_LEASE.as_secs() as u32;
         ("id" = String, Path, description = "The message's id.", format = "uuid"),
         ("Hub-Unreadable" = Option<String>, Header, description = "`type` if this release has no handler for the message, or `content` if the content does not fit it. The hub then decides between a retry and a rejection, and never rejects the step of a saga."),
     ),
-    request_body = NackInput,
+    request_body = NackBody,
     responses((status = 200, description = "The message waits for a retry, or is a dead letter.", body = LeaseView)),
 )]
 pub(super) async fn nack(
@@ -58,10 +59,12 @@ pub(super) async fn nack(
     admit_call(&change.caller, params)?;
     let id = message_id(&id)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-    let NackInput { attempt, delay_seconds, reject, reason } = json::read_valid(&body.bytes, read_nack)?;
+    let NackBody { attempt, delay_seconds, reject, snooze, reason } =
+        json::read_valid(&body.bytes, read_nack)?;
     let delay = delay_seconds.map(|seconds| Duration::from_secs(seconds.into()));
     let unreadable = change.headers.get(Unreadable::HEADER).map(|value| Unreadable::parse(value.as_bytes()));
-    let nack = Nack { delay, reject, unreadable, reason: reason.map(Arc::from) };
+    let snooze = snooze && Snooze::is_allowed(id, hub.view.with(|state| state.formats));
+    let nack = Nack { delay, reject, snooze, unreadable, reason: reason.map(Arc::from) };
 
     let deadline = hub.deadline();
     let summary = read_own(&hub, &change.caller, id, deadline).await?;
@@ -175,9 +178,15 @@ fn read_attempt(reader: &mut Reader<'_, '_, '_>) -> u32 {
     reader.required_number("attempt", 1, u32::MAX).unwrap_or_default()
 }
 
-fn read_nack(reader: &mut Reader<'_, '_, '_>) -> NackInput {
+fn read_nack(reader: &mut Reader<'_, '_, '_>) -> NackBody {
     let attempt = read_attempt(reader);
-    let delay_seconds = reader.number("delay_seconds", 0, MAX_LEASE_SECONDS);
+    let snooze = reader.typed("snooze", "true or false").unwrap_or(false);
+    let delay_seconds = if snooze {
+        // Without a delay, a consumer that always snoozes would get the message in a busy loop.
+        reader.required_number("delay_seconds", 1, MAX_LEASE_SECONDS)
+    } else {
+        reader.number("delay_seconds", 0, MAX_LEASE_SECONDS)
+    };
     let reject = reader.typed("reject", "true or false").unwrap_or(false);
     if reject && delay_seconds.is_some() {
         reader.invalid("delay_seconds", "cannot be combined with reject: a rejected message is not retried");
@@ -189,7 +198,7 @@ fn read_nack(reader: &mut Reader<'_, '_, '_>) -> NackInput {
     {
         reader.invalid("reason", format!("must be at most {MAX_REASON_CHARS} characters, none of them NUL"));
     }
-    NackInput { attempt, delay_seconds, reject, reason: reason.map(String::from) }
+    NackBody { attempt, delay_seconds, reject, snooze, reason: reason.map(String::from) }
 }
 
 async fn read_own(hub: &Hub, caller: &Caller, id: MessageId, deadline: Instant) -> Result<Summary, Problem> {

@@ -404,6 +404,11 @@ fn own_schedule(record: &Record, planned: Timestamp) -> WaitingFor {
     }
     let name = &record.message.target;
     let explanation = match record.attempts.last() {
+        Some(attempt) if attempt.is_snooze() => {
+            return WaitingFor::new("snooze", format!("{name} has snoozed it, which uses no retry"))
+                .until(Some(planned))
+                .action(command::services_retry(name));
+        }
         Some(Attempt { node: NodeId::CONSUMER, .. }) => {
             let why = record.error_message.as_deref().unwrap_or("it got no ack");
             return WaitingFor::new("retry", format!("the last attempt failed: {why}")).until(Some(planned));

@@ -13,6 +13,9 @@ use crate::hub::Hub;
 use crate::v1::severity::Severity;
 use crate::v1::target_reason::append_target_reason;
 
+/// How many of a service's newest retries are searched for one that is not a snooze.
+const MAX_EXAMINED_RETRIES: u32 = 100;
+
 /// Messages that failed and wait for another attempt, where nothing else was found to hold them up.
 pub(super) async fn retry_findings(
     hub: &Hub,
@@ -80,7 +83,21 @@ async fn newest_retry(
     newest(hub, name, Status::Retrying).await
 }
 
+/// The newest message in this state that is not snoozed.
 async fn newest(hub: &Hub, target: &ServiceName, status: Status) -> Result<Option<Record>, StoreError> {
     let filter = Filter { target: Some(target.clone()), status: Some(status), ..Filter::default() };
-    Ok(hub.store.list(&filter, None, 1).await?.items.pop())
+
+    // A page carries the contents of its messages, and the first one is usually enough.
+    for limit in [1, MAX_EXAMINED_RETRIES] {
+        let mut records = hub.store.list(&filter, None, limit).await?.items;
+        if records.is_empty() || status != Status::Retrying {
+            return Ok(records.pop());
+        }
+
+        hub.store.load_last_attempts(&mut records, hub.deadline()).await?;
+        if let Some(failed) = records.into_iter().find(|record| !record.is_snoozed()) {
+            return Ok(Some(failed));
+        }
+    }
+    Ok(None)
 }

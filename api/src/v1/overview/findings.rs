@@ -38,9 +38,9 @@ pub struct Finding {
     /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`,
     /// `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`,
     /// `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-    /// `access_denied`, `outbox`, `refused`, `undecided`, `unknown_transactions`, `upgrade_unfinished`, or
-    /// what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance`,
-    /// `circuit_breaker`, `tenant_paused` or `tenant_limit`.
+    /// `access_denied`, `outbox`, `refused`, `snoozed`, `undecided`, `unknown_transactions`,
+    /// `upgrade_unfinished`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`,
+    /// `instance`, `circuit_breaker`, `tenant_paused` or `tenant_limit`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.
@@ -470,6 +470,18 @@ pub(super) fn retries_finding(backlog: &Backlog, last: &message::Record, state: 
     let finding = Finding::new("retry", Severity::Warning, explanation, &command);
     let finding = Finding { until: last.retry_at, ..finding };
     finding.service(name, backlog.depth, Some(last.message.created_at))
+}
+
+/// Strict messages that are still snoozed after their `max_age`. `oldest` is the first of `count`.
+pub(super) fn snoozed_finding(oldest: &message::Record, count: u64) -> Finding {
+    let (id, name) = (oldest.message.id, &oldest.message.target);
+    let explanation = format!(
+        "{name} still snoozes the strict message {id}, which is older than its max_age: it blocks its ordering key \
+         until it is delivered or cancelled"
+    );
+
+    let finding = Finding::new("snoozed", Severity::Warning, explanation, &command::messages_get(id));
+    finding.service(name, count, Some(oldest.message.created_at))
 }
 
 pub(super) fn blocked_keys_finding(blocked: &BlockedKeyCount, backlog: &Backlog, now: Timestamp) -> Finding {

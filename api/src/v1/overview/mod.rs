@@ -7,6 +7,7 @@ mod findings;
 mod refusals;
 mod sagas;
 mod shared_limits;
+mod snoozes;
 mod tenants;
 mod undecided;
 mod unknown_transactions;
@@ -139,6 +140,7 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     findings.extend(tenants::unfinished_upgrade(&cluster, &findings));
     findings.extend(failures::retry_findings(&hub, &caller, &backlogs, &findings).await);
     findings.extend(blocked_key_findings(&hub, &backlogs).await);
+    findings.extend(snoozes::findings(&hub, &control.state, &backlogs).await);
     if messages.is_some() {
         findings.extend(undecided::findings(&hub).await);
         findings.extend(unknown_transactions::finding(&hub, &control.state).await);

@@ -17,7 +17,7 @@ from ._errors import (
     UnknownOutcomeError,
 )
 from ._inbox import Inbox, MemoryInbox
-from ._message import Message, Reject, Retry, SagaContext, ScheduleRun
+from ._message import Message, Reject, Retry, SagaContext, ScheduleRun, Snooze
 from ._outgoing import AsyncOutgoing, Outgoing, outgoing
 from ._participant import Branch, Participant
 from ._receiver import Receiver
@@ -51,6 +51,7 @@ __all__ = [
     "SagaStepCompensated",
     "ScheduleRun",
     "ServiceSettings",
+    "Snooze",
     "Transaction",
     "UnknownOutcomeError",
     "outgoing",

@@ -83,7 +83,10 @@ class Leases:
             "delay_seconds": failure.delay,
         }
         target = path("messages", lease.message_id, "nack")
-        await self._transport.run(Call("POST", target, body, headers=failure.headers()))
+        if failure.snooze:
+            await self._post_compatibly(target, body, {"snooze": True})
+        else:
+            await self._transport.run(Call("POST", target, body, headers=failure.headers()))
 
     async def release(self, lease: Lease) -> None:
         """Returns a message whose handler has not begun."""
@@ -106,7 +109,7 @@ class Leases:
             return
 
         newer = {"attempt": lease.attempt, "reply_dropped": reply == DROPPED_REPLY}
-        await self._post_ack(path("messages", lease.message_id, "ack"), {"reply": loads(reply)}, newer)
+        await self._post_compatibly(path("messages", lease.message_id, "ack"), {"reply": loads(reply)}, newer)
 
     async def _ack_in_batch(self, lease: Lease) -> None:
         """Sends at once, or with all that finish while the previous batch is in flight."""
@@ -117,7 +120,7 @@ class Leases:
             batch = list(self._pending_acks)
             ids, attempts = [one.message_id for one in batch], [one.attempt for one in batch]
             try:
-                response = await self._post_ack("/messages/ack", {"ids": ids}, {"attempts": attempts})
+                response = await self._post_compatibly("/messages/ack", {"ids": ids}, {"attempts": attempts})
             except Exception:
                 self._pending_acks.remove(lease)
                 raise
@@ -127,8 +130,8 @@ class Leases:
             if "code" in result:
                 logger.warning("the hub refused the ack of %s: %s", acked, result["detail"])
 
-    async def _post_ack(self, target: str, body: dict[str, Any], newer: dict[str, Any]) -> Any:
-        """`newer` has the fields that a hub before 0.4 refuses."""
+    async def _post_compatibly(self, target: str, body: dict[str, Any], newer: dict[str, Any]) -> Any:
+        """`newer` has the fields that an older hub refuses."""
         try:
             return await self._transport.run(Call("POST", target, body | newer))
         except HubError as error:

@@ -107,6 +107,26 @@ class Retry(Exception):
         self.only_this = only_this
 
 
+class Snooze(Retry):
+    """Raise it to get the message again in `after` seconds, without using a retry. Other messages go on.
+
+    `Snooze(60)` is short for `Snooze(after=60)`. A hub before 0.6 uses a retry.
+    """
+
+    _DEFAULT_REASON = "the handler snoozed the message"
+
+    def __init__(
+        self, reason: str | float | timedelta = _DEFAULT_REASON, *, after: float | timedelta | None = None
+    ) -> None:
+        if after is None and not isinstance(reason, int | float | timedelta):
+            raise ValueError("Snooze needs a delay: Snooze(after=60)")
+        super().__init__(reason, after=after, only_this=True)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # The default would call the class with only the reason.
+        return type(self), (self.after,), {**self.__dict__, "args": self.args}
+
+
 class Reject(Exception):
     """Raise it with a reason to make the message a dead letter, or to say no in a transaction or saga."""
 

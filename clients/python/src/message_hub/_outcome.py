@@ -10,7 +10,7 @@ from typing import Literal
 
 from ._attempt import AbortedError, CutOffError
 from ._json import NotAwaitedError, dumps, refuse_unfinished
-from ._message import Message, Reject, Retry
+from ._message import Message, Reject, Retry, Snooze
 from ._origin import describe_origin
 from ._unreadable import UNREADABLE_HEADER, Part, Unreadable
 
@@ -38,6 +38,8 @@ class Failure:
     unreadable: Part | None = None
     # Whether the instance takes other messages during the delay.
     only_this: bool = False
+    # Whether the delay uses no retry.
+    snooze: bool = False
 
     def headers(self) -> dict[str, str]:
         return {UNREADABLE_HEADER: self.unreadable} if self.unreadable else {}
@@ -52,6 +54,9 @@ def classify(message_id: str, error: BaseException) -> Failure:
             )
         case Reject():
             return Failure("rejected", _reason(error))
+        case Snooze(after=after):
+            seconds = math.ceil(min(max(after or 0, 1), _MAX_DELAY_SECONDS))
+            return Failure("retry", _reason(error), seconds, only_this=True, snooze=True)
         case Retry(after=after, only_this=only_this):
             delay = None if after is None else math.ceil(min(max(after, 0), _MAX_DELAY_SECONDS))
             return Failure("retry", _reason(error), delay, only_this=only_this)

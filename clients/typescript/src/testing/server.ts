@@ -90,7 +90,8 @@ export class HubServer {
   /**
    * Consumes the messages of a pull service in the background, until the hub is closed.
    *
-   * With `throwErrors`, `waitUntilIdle` or else `close` throws a handler's error, except `Retry` and `Reject`.
+   * With `throwErrors`, `waitUntilIdle` or else `close` throws a handler's error, except `Retry`, `Snooze`
+   * and `Reject`.
    * So it does for a message that the hub retries because the receiver cannot read it.
    */
   consume(service: string, receiver: Receiver, { throwErrors = false } = {}): void {

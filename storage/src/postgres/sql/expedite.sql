@@ -1,5 +1,5 @@
--- Makes messages of a target due now if they wait for a later retry. If the target itself asked for the wait (error class $3),
--- does so only if $2 is true. Each gets one retry back, so that the early attempt uses none.
+-- Makes messages of a target due now if they wait for a later retry. If the target itself asked for the wait (error class $3
+-- or $6), does so only if $2 is true. Each gets one retry back, so that the early attempt uses none.
 -- With $5, takes only those whose last attempt got a nack, and that have had fewer than $5 attempts without using a retry.
 WITH moment AS MATERIALIZED (SELECT hub_now() AS now),
 picked AS MATERIALIZED (
@@ -8,7 +8,7 @@ picked AS MATERIALIZED (
         WHERE d.target = $1 AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' AND d.due > m.now
             AND d.due < '9999-01-01' AND d.status = 'retrying'
             AND ($2 OR NOT EXISTS (SELECT FROM attempts a WHERE a.id = ANY (ARRAY[d.id]) AND a.number = ANY (ARRAY[d.attempt])
-                AND a.error_class = $3))
+                AND a.error_class IN ($3::text, $6::text)))
             AND ($5::integer IS NULL OR (d.attempt - d.retry_count < $5 AND EXISTS (
                 SELECT FROM attempts a WHERE a.id = ANY (ARRAY[d.id]) AND a.number = ANY (ARRAY[d.attempt]) AND a.outcome = 'failed')))
         ORDER BY d.due, d.id LIMIT $4

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::delivery::{Claim, SettleOutcome, Settlement};
+use hub_core::delivery::{Claim, SettleOutcome, Settlement, Snooze};
 use hub_core::fairness::{FlowCounts, FlowRules, HeldBack, Plan, Share, ShareResult};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Attempt, Status, Transition, priority_ranges};
@@ -396,7 +396,11 @@ impl Applier<'_> {
             }
             SettleOutcome::Expired => self.finish(id, Transition::Expire, None, settlement.error),
             SettleOutcome::Released => self.requeue(id, Transition::Release, None),
-            SettleOutcome::RetryAt { at, counted } => self.retry(id, at, counted, settlement.error),
+            SettleOutcome::RetryAt { at, counted } => {
+                let is_snooze = settlement.attempt.as_ref().is_some_and(Attempt::is_snooze);
+                let at = if is_snooze { self.snooze_end(id, at) } else { at };
+                self.retry(id, at, counted, settlement.error)
+            }
             SettleOutcome::Extend { until } => self.extend(id, until),
         };
         if done && let Some(attempt) = settlement.attempt {
@@ -433,6 +437,14 @@ impl Applier<'_> {
         true
     }
 
+    /// When a message is due that is snoozed until `at`. See [`Snooze::OVERDUE_DELAY`].
+    fn snooze_end(&self, id: MessageId, at: Timestamp) -> Timestamp {
+        let clock = self.clock();
+        let is_overdue = self.set.delivery(id).is_some_and(|delivery| delivery.ends_at() <= clock);
+
+        if is_overdue { at.max(clock.plus(Snooze::OVERDUE_DELAY)) } else { at }
+    }
+
     fn retry(&mut self, id: MessageId, at: Timestamp, counted: bool, error: Option<Arc<str>>) -> bool {
         if !self.requeue(id, Transition::Retry, Some(at)) {
             return false;
@@ -457,11 +469,16 @@ impl Applier<'_> {
         if let Some(other) = self.set.attempts(id).iter().rfind(|other| other.number == claim.attempt) {
             return Ok(same(other.node.0, other.started_at.as_millis(), other.outcome.as_str()));
         }
+
+        // A snooze that is not written yet has replaced the stored one. Nodes write at different times, and
+        // must all get the same result.
+        let replaced = self.set.attempts(id).iter().any(Attempt::is_snooze).then_some(Attempt::SNOOZED);
         let query = "SELECT node AS node, started_at AS started_at, outcome AS outcome FROM attempts \
-             WHERE id = ? AND number = ?";
+             WHERE id = ?1 AND number = ?2 AND (?3 IS NULL OR error_class IS NOT ?3)";
         let row = sqlx::query(query)
             .bind(blob(id))
             .bind(claim.attempt)
+            .bind(replaced)
             .fetch_optional(self.connection.lock().await?.sql())
             .await
             .map_err(DbError::sql("reading an attempt"))?;

@@ -106,6 +106,9 @@ impl WorkingSet {
         record.retry_at = delivery.and_then(DeliveryRow::retry_at);
         for attempt in &cached.attempts {
             record.attempts.retain(|other| other.number != attempt.number);
+            if attempt.is_snooze() {
+                record.attempts.retain(|other| !other.is_snooze());
+            }
             record.attempts.push(attempt.clone());
         }
         record.attempts.sort_by_key(|attempt| attempt.number);

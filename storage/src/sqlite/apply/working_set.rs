@@ -275,10 +275,13 @@ impl WorkingSet {
         true
     }
 
-    /// Adds an attempt to a message that has just changed.
+    /// Adds an attempt to a message that has just changed. A snooze replaces the earlier one.
     pub(super) fn push_attempt(&mut self, id: MessageId, attempt: Attempt) {
         if let Some(cached) = self.get_mut(id) {
             debug_assert!(cached.is_dirty, "{cached:?}");
+            if attempt.is_snooze() {
+                cached.attempts.retain(|earlier| !earlier.is_snooze());
+            }
             cached.attempts.push(attempt);
         }
     }

@@ -41,7 +41,8 @@ const RETRIES: &str = "SELECT d.id AS id FROM (SELECT 9 AS priority UNION ALL SE
       UNION ALL SELECT 5 UNION ALL SELECT 4 UNION ALL SELECT 3 UNION ALL SELECT 2 UNION ALL SELECT 1 \
       UNION ALL SELECT 0) p CROSS JOIN deliveries d INDEXED BY deliveries_retry \
      WHERE d.target = ?1 AND d.priority = p.priority AND d.status = 'retrying' AND d.due > ?2 \
-      AND (?3 OR NOT EXISTS (SELECT 1 FROM attempts a WHERE a.id = d.id AND a.number = d.attempt AND a.error_class = ?4)) \
+      AND (?3 OR NOT EXISTS (SELECT 1 FROM attempts a WHERE a.id = d.id AND a.number = d.attempt \
+       AND a.error_class IN (?4, ?7))) \
       AND (?6 IS NULL OR (d.attempt - d.retry_count < ?6 \
        AND EXISTS (SELECT 1 FROM attempts a WHERE a.id = d.id AND a.number = d.attempt AND a.outcome = 'failed'))) \
      LIMIT +?5";
@@ -183,6 +184,7 @@ impl Reader {
             .bind(Attempt::RETRY_AFTER)
             .bind(limit)
             .bind(retries.max_free_attempts())
+            .bind(Attempt::SNOOZED)
             .fetch_all(&self.up_to_date_pool().await?)
             .await
             .map_err(DbError::sql("looking for retries"))?;

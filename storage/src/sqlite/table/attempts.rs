@@ -110,6 +110,24 @@ pub(in crate::sqlite) async fn upsert(
     UPSERT.execute(connection, attempts, |query, (id, attempt)| bind(query, *id, attempt)).await
 }
 
+/// Deletes the stored snoozes of the messages that have a new one among `attempts`.
+pub(in crate::sqlite) async fn delete_replaced_snoozes(
+    connection: &mut SqliteConnection,
+    attempts: &[(MessageId, Attempt)],
+) -> Result<(), DbError> {
+    static DELETE: LazyLock<BulkStatement> = LazyLock::new(|| {
+        let head = format!("DELETE FROM attempts WHERE error_class = '{}' AND id", Attempt::SNOOZED);
+        BulkStatement::in_list("deleting earlier snoozes", &head)
+    });
+
+    let ids: Vec<MessageId> =
+        attempts.iter().filter(|(_, attempt)| attempt.is_snooze()).map(|(id, _)| *id).collect();
+    if ids.is_empty() {
+        return Ok(());
+    }
+    DELETE.execute(connection, ids.as_slice(), bind_id).await
+}
+
 /// Removes the responses to the attempts of these messages, unless [`Attempt::is_fan_out`] holds.
 pub(in crate::sqlite) async fn erase(
     connection: &mut SqliteConnection,

@@ -68,8 +68,8 @@ class HubServer:
     def consume(self, service: str, receiver: Receiver, *, raise_errors: bool = False) -> None:
         """Consumes the messages of a pull service in the background, until the hub is closed.
 
-        With `raise_errors`, a handler's exception other than `Retry` and `Reject` is raised in the test:
-        by `wait_until_idle`, by a client that waits, or else by `close`. So is the error for a message
+        With `raise_errors`, a handler's exception other than `Retry`, `Snooze` and `Reject` is raised in the
+        test: by `wait_until_idle`, by a client that waits, or else by `close`. So is the error for a message
         that the hub retries because the receiver cannot read it.
         """
         if raise_errors:

@@ -310,7 +310,7 @@ impl Consumers for ConsumerManager {
             registry.borrow().services.get(target).map(|service| service.retry.clone()).unwrap_or_default();
         let max_retries = self.allowed_retries(&policy, summary.max_retries);
         let now = clock.now();
-        let sets_delay = nack.sets_delay();
+        let (sets_delay, is_snooze) = (nack.sets_delay(), nack.is_snooze());
         let mut settlement = lease.nack(nack, &policy, max_retries, now, |bound| ids.random_below(bound));
         if let SettleOutcome::RetryAt { at, .. } = &mut settlement.outcome {
             if !sets_delay {
@@ -320,6 +320,12 @@ impl Consumers for ConsumerManager {
         }
         if queue.settle_leases(vec![settlement.clone()], deadline).await? != [true] {
             return Ok(None);
+        }
+
+        // A snooze is no failure, neither for the statistics nor for the detection of recoveries.
+        if is_snooze {
+            metrics.count_snooze(target);
+            return Ok(Some(settlement.outcome));
         }
         if let Some(attempt) = &settlement.attempt {
             self.count_attempt(summary, attempt.outcome, now);

@@ -8,7 +8,7 @@ use hub_core::breaker::{self, CallSubject};
 use hub_core::concurrency::LoadSignal;
 use hub_core::delivery::{
     Admission, AttemptOutcome, AttemptResult, Claim, DeadReason, Deferral, Evidence, Outcome, RetryState,
-    SettleOutcome, Settlement, TargetResponse, TransportError, Unreadable, retry_before_expiry,
+    SettleOutcome, Settlement, Snooze, TargetResponse, TransportError, Unreadable, retry_before_expiry,
 };
 use hub_core::fairness::{TenantCall, TenantOutcome};
 use hub_core::id::{InstanceId, NodeId, ServiceName};
@@ -326,6 +326,14 @@ impl AttemptRunner {
         }
     }
 
+    /// The snooze that a response asks for. `Hub-Unreadable` takes precedence, as in a nack.
+    fn requested_snooze(&self, claimed: &Claimed, response: &CallResponse) -> Option<Snooze> {
+        let value = response.snooze.as_ref().filter(|_| response.unreadable.is_none())?;
+        let formats = self.shared.registry().borrow().formats;
+
+        Some(Snooze::parse(value.as_bytes(), Snooze::is_allowed(claimed.message.id, formats)))
+    }
+
     /// Interprets a response or a failure by the service's rules for retries.
     fn classify_result(
         &self,
@@ -333,12 +341,17 @@ impl AttemptRunner {
         service: &Service,
         result: &Result<CallResponse, TransportError>,
         target_response: &TargetResponse,
+        snooze: Option<Snooze>,
         now: Timestamp,
     ) -> AttemptResult {
         let policy = &service.retry;
         let max_retries = self.allowed_retries(claimed, service);
         let retries_done = claimed.retry_count;
         let random_below = |bound| self.ids.random_below(bound);
+
+        if let Some(snooze) = snooze {
+            return AttemptResult::from_snooze(snooze, policy, retries_done, max_retries, now, random_below);
+        }
         match result {
             Ok(CallResponse { defer: Some(value), .. }) => {
                 let deferral = Deferral::parse(value);
@@ -432,14 +445,20 @@ impl AttemptRunner {
         let reply = result.as_ref().ok().filter(is_whole).and_then(|full| reply_text(&full.response.body));
         let result = result.map(|full| full.response);
         let Moment { time: now, date } = self.shared.clock.moment();
+        let snooze = result.as_ref().ok().and_then(|response| self.requested_snooze(claimed, response));
         let target_response = match &result {
             Ok(response) => TargetResponse::Http {
                 status: response.status,
-                retry_after: response.retry_after.as_deref().and_then(|value| retry_after(value, date)),
+                retry_after: match snooze {
+                    // A `Retry-After` beside it is meant for older hubs.
+                    Some(snooze) => snooze.delay(),
+                    None => response.retry_after.as_deref().and_then(|value| retry_after(value, date)),
+                },
             },
             Err(error) => TargetResponse::Failed(*error),
         };
-        let mut classified = self.classify_result(claimed, &prepared.service, &result, &target_response, now);
+        let mut classified =
+            self.classify_result(claimed, &prepared.service, &result, &target_response, snooze, now);
         let policy = &prepared.service.retry;
         let requested_delay = match target_response {
             TargetResponse::Http { retry_after, .. } if classified.unreadable.is_none() => retry_after,
@@ -480,6 +499,16 @@ impl AttemptRunner {
             Outcome::Delivered | Outcome::Deferred { .. } => {
                 self.metrics.delivered(&prepared.service.name, now.since(claimed.message.created_at));
                 SettleOutcome::Delivered
+            }
+            Outcome::RetryAt { at, .. } if classified.is_snoozed => {
+                let at = at.max(now.plus(self.shared.min_backoff(&claimed.message)));
+                return Settlement {
+                    claim: claimed.claim.clone(),
+                    outcome: SettleOutcome::RetryAt { at, counted: false },
+                    attempt: Some(self.snooze_record(claimed, prepared, result, took)),
+                    error: classified.error,
+                    urgent: false,
+                };
             }
             Outcome::RetryAt { at, counted } => {
                 if claimed.message.ordering_key.is_some() {
@@ -586,6 +615,25 @@ impl AttemptRunner {
         }
         let number = claimed.claim.attempt;
         attempt_record((number, self.node), prepared.instance.id, prepared.started_at, outcome, result, took)
+    }
+
+    /// Like [`Self::attempt_record`]. The statistics know only deliveries and failures, so they leave it out.
+    fn snooze_record(
+        &self,
+        claimed: &Claimed,
+        prepared: PreparedAttempt,
+        result: Result<CallResponse, TransportError>,
+        took: Duration,
+    ) -> Attempt {
+        let PreparedAttempt { service, instance, started_at, span, .. } = prepared;
+        self.metrics.snoozed(&service.name, took);
+        if let Some(span) = span {
+            span.set("hub.outcome", Attempt::SNOOZED.into());
+        }
+
+        let made = (claimed.claim.attempt, self.node);
+        let attempt = attempt_record(made, instance.id, started_at, AttemptOutcome::Failed, result, took);
+        Attempt { error_class: Some(Attempt::SNOOZED.into()), ..attempt }
     }
 }
 

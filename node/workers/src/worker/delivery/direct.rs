@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hub_core::delivery::{AttemptResult, Deferral, RetryPolicy, TargetResponse, TransportError};
+use hub_core::delivery::{AttemptResult, Deferral, RetryPolicy, Snooze, TargetResponse, TransportError};
 use hub_core::id::NodeId;
 use hub_core::message::Message;
 use hub_core::outlier::random_instance;
@@ -49,6 +49,10 @@ impl DirectDelivery for DirectSender {
         let classified = match &response {
             Ok(CallResponse { defer: Some(value), .. }) => {
                 AttemptResult::from_deferral(Deferral::parse(value), &policy, 0, 0, now.time, |_| 0)
+            }
+            Ok(CallResponse { snooze: Some(value), .. }) => {
+                let snooze = Snooze::parse(value.as_bytes(), false);
+                AttemptResult::from_snooze(snooze, &policy, 0, 0, now.time, |_| 0)
             }
             _ => AttemptResult::from_response(&target_response, &policy, 0, 0, now.time, |_| 0),
         };

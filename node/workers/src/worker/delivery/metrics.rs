@@ -212,6 +212,12 @@ impl Metrics {
         self.observe_call(target, took);
     }
 
+    /// Records a call whose target has snoozed the message.
+    pub(super) fn snoozed(&self, target: &ServiceName, took: Duration) {
+        self.count_snooze(target);
+        self.observe_call(target, took);
+    }
+
     fn observe_call(&self, target: &ServiceName, took: Duration) {
         self.seconds.observe(took.as_secs_f64());
         self.service_seconds.with_label_values(&[self.labels.label(target)]).observe(took.as_secs_f64());
@@ -219,7 +225,16 @@ impl Metrics {
 
     /// Records the end of an attempt without its duration. That of a consumer's attempt may be hours.
     pub(in crate::worker) fn count_attempt(&self, target: &ServiceName, outcome: AttemptOutcome) {
-        let labels = [self.labels.label(target), outcome.as_str()];
+        self.count_outcome(target, outcome.as_str());
+    }
+
+    /// Like [`Self::count_attempt`]. A snooze has an outcome of its own, so that it counts as no failure.
+    pub(in crate::worker) fn count_snooze(&self, target: &ServiceName) {
+        self.count_outcome(target, "snoozed");
+    }
+
+    fn count_outcome(&self, target: &ServiceName, outcome: &str) {
+        let labels = [self.labels.label(target), outcome];
         self.deliveries.with_label_values(&labels).inc();
         self.attempts.with_label_values(&labels).inc();
     }

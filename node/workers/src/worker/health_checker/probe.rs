@@ -127,6 +127,7 @@ mod tests {
                 status,
                 retry_after: None,
                 defer: None,
+                snooze: None,
                 unreadable: None,
                 body: Bytes::new(),
             }))

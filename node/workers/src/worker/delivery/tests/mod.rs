@@ -13,6 +13,7 @@ mod rate_limit;
 mod recovery;
 mod responses;
 mod settling;
+mod snooze;
 mod stop;
 mod target;
 mod unreadable;
