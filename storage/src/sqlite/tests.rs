@@ -331,8 +331,20 @@ async fn a_checkpoint_is_in_the_database_file_itself() {
         std::fs::copy(folder.path().join(name), bare.path().join(name)).unwrap();
     }
     let old = open(bare.path()).await.unwrap();
-    assert_eq!(old.applied(), mark(20));
-    assert_eq!(existing_messages(&old, 1..=40).await.unwrap().len(), 20);
+    assert_eq!(old.applied(), mark(30), "it commits when it is awaited");
+    assert_eq!(existing_messages(&old, 1..=40).await.unwrap().len(), 30);
+}
+
+#[tokio::test]
+async fn a_checkpoint_that_is_awaited_after_the_close_promises_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    apply(&mut machine, 1..=20).await;
+
+    let checkpoint = machine.begin_checkpoint().await.unwrap();
+    machine.close().await.unwrap();
+
+    assert_eq!(checkpoint.await.unwrap(), None);
 }
 
 /// Whether this process holds a lock on the file. Opening the file to ask would release it.
@@ -397,7 +409,7 @@ async fn a_snapshot_taken_while_entries_are_applied_is_installed_whole() {
     let held = copy.mark.clone();
     let checkpoint = other.begin_checkpoint().await.unwrap();
     other.install(copy).await.unwrap();
-    assert_eq!(checkpoint.await.unwrap(), Some(mark(3)), "it ends before its file is removed");
+    assert_eq!(checkpoint.await.unwrap(), Some(mark(3)), "the installed state includes it");
     assert_eq!(other.applied(), held);
     assert!(reader.record(id(50)).await.unwrap().is_some(), "a reader from before reads the new state");
     apply(&mut other, held.index + 1..=70).await;

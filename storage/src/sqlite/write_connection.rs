@@ -34,6 +34,8 @@ pub(super) struct Session {
     pub(super) connection: SqliteConnection,
     pub(super) checkpointer: WalCheckpointer,
     pub(super) vacuum: Vacuum,
+    /// Set once no further checkpoint may begin.
+    pub(super) is_closed: bool,
     in_transaction: bool,
     /// Why a write or a commit failed. Every later use fails for the same reason, and the next apply ends the
     /// node.
@@ -53,7 +55,14 @@ pub(super) struct PendingCommit {
 
 impl WriteConnection {
     pub(super) fn new(connection: SqliteConnection, checkpointer: WalCheckpointer, vacuum: Vacuum) -> Self {
-        let session = Session { connection, checkpointer, vacuum, in_transaction: false, failure: None };
+        let session = Session {
+            connection,
+            checkpointer,
+            vacuum,
+            is_closed: false,
+            in_transaction: false,
+            failure: None,
+        };
         Self {
             session: Arc::new(Mutex::new(session)),
             committed_batches: Arc::default(),
@@ -78,6 +87,11 @@ impl WriteConnection {
     /// Fails if a write has failed. Does not wait for the running one.
     pub(super) fn check(&self) -> Result<(), DbError> {
         self.session.try_lock().map_or(Ok(()), |session| session.check())
+    }
+
+    /// Whether no write is running.
+    pub(super) fn is_idle(&self) -> bool {
+        self.session.try_lock().is_ok()
     }
 
     /// Whether readers see this many batches of entries.

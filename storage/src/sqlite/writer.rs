@@ -6,6 +6,9 @@
 //! anyone reads more than a single message: a reader always sees everything that was applied before. Within
 //! the transaction, changes wait in the [`WorkingSet`], and the [`WriteConnection`] writes them in the
 //! background.
+//!
+//! An entry that reads the database waits for the running write, and all sends wait for that entry. So the
+//! changes of thousands of messages in flight are written in slices before their commit.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
@@ -46,6 +49,10 @@ pub(super) const MAX_TRANSACTION_AGE: Duration = Duration::from_secs(2);
 /// Maximum number of commands in a transaction, and of their bytes. More would not fit into the page cache.
 const MAX_TRANSACTION_COMMANDS: usize = 4_000;
 const MAX_TRANSACTION_BYTES: usize = 8 << 20;
+/// A transaction that exceeds one of these limits by this factor no longer waits for its slices.
+const OVERDUE_FACTOR: u32 = 2;
+/// The number of slices that a reader or a checkpoint waits for before it commits the rest.
+const MAX_SLICES: usize = 16;
 /// Number of targets that are looked up at a time. Between two such steps, entries can be applied.
 const TARGETS_PER_STEP: usize = 64;
 /// How often free pages are released between two checkpoints.
@@ -97,6 +104,15 @@ struct OpenTransaction {
     since: Timestamp,
     commands: usize,
     bytes: usize,
+}
+
+impl OpenTransaction {
+    /// Whether it has reached `factor` times one of its limits.
+    fn has_reached_limit(&self, factor: u32, now: Timestamp) -> bool {
+        now.since(self.since) >= factor * MAX_TRANSACTION_AGE
+            || self.commands >= factor as usize * MAX_TRANSACTION_COMMANDS
+            || self.bytes >= factor as usize * MAX_TRANSACTION_BYTES
+    }
 }
 
 impl Writer {
@@ -305,13 +321,31 @@ impl Writer {
         if self.connection.has_committed(applied) {
             return Ok(());
         }
-        let mut state = self.lock().await?;
-        // Readers that have waited together share one commit.
-        if state.transaction.as_ref().is_some_and(|transaction| transaction.first_batch <= applied) {
-            state.start_commit().await?;
+        self.commit_through(applied).await
+    }
+
+    /// Waits until this many batches of entries are committed. Further ones are applied meanwhile.
+    async fn commit_through(&self, batches: u64) -> Result<(), DbError> {
+        let mut slices = 0;
+        loop {
+            // Waits without the state, which the next entries need.
+            drop(self.connection.lock().await?);
+            if self.connection.has_committed(batches) {
+                return Ok(());
+            }
+
+            // Readers that have waited together share one commit.
+            let mut state = self.lock().await?;
+            if state.transaction.as_ref().is_none_or(|transaction| transaction.first_batch > batches) {
+                continue;
+            }
+            if state.set.exceeds_slice() && slices < MAX_SLICES {
+                slices += 1;
+                state.start_write(WorkingSet::take_slice).await?;
+            } else {
+                state.start_commit().await?;
+            }
         }
-        drop(state);
-        self.connection.lock().await.map(drop)
     }
 
     /// Answers for a message that the open transaction has changed, without a write or a commit. For all
@@ -386,7 +420,18 @@ impl Writer {
     /// Writes what is applied to the database file, while further entries are applied. `false` if a reader
     /// prevents that.
     pub(super) async fn write_back(&self) -> Result<bool, DbError> {
-        let synced = self.commit().await?.session.checkpointer.sync();
+        self.write_back_through(self.applied_batches.load(Ordering::Acquire)).await
+    }
+
+    async fn write_back_through(&self, batches: u64) -> Result<bool, DbError> {
+        self.commit_through(batches).await?;
+
+        let mut session = self.connection.lock().await?;
+        if session.is_closed {
+            return Ok(false);
+        }
+        let synced = session.checkpointer.sync();
+        drop(session);
         synced.await
     }
 
@@ -404,18 +449,21 @@ impl Writer {
         Ok(is_complete.then_some(paused))
     }
 
-    /// Commits, and begins to write everything to the database file. Entries are applied again before that
-    /// has ended.
+    /// The checkpoint of what is applied by now. It commits only when it is awaited, so no entry waits for
+    /// that.
     pub(super) async fn begin_checkpoint(&self) -> Result<Checkpoint, DbError> {
-        let mut paused = self.commit().await?;
-        let synced = paused.session.checkpointer.sync();
-        let mark = paused.state.mark.clone();
-        Ok(Box::pin(async move { Ok(synced.await?.then_some(mark)) }) as Checkpoint)
+        let state = self.lock().await?;
+        let (mark, batches) = (state.mark.clone(), self.applied_batches.load(Ordering::Acquire));
+
+        let writer = self.clone();
+        Ok(Box::pin(async move { Ok(writer.write_back_through(batches).await?.then_some(mark)) }))
     }
 
     /// Commits, and waits until nothing writes to the database file any more.
     pub(super) async fn close(&self) -> Result<(), DbError> {
-        self.pause().await?.session.checkpointer.wait_idle().await
+        let mut paused = self.pause().await?;
+        paused.session.is_closed = true;
+        paused.session.checkpointer.wait_idle().await
     }
 
     /// Commits the open transaction, and lets none begin while the result exists.
@@ -500,15 +548,25 @@ impl State {
         transaction.commands += count;
         transaction.bytes += bytes + usize::try_from(effects.ended_bytes).unwrap_or(MAX_TRANSACTION_BYTES);
 
-        if clock.since(transaction.since) >= MAX_TRANSACTION_AGE
-            || transaction.commands >= MAX_TRANSACTION_COMMANDS
-            || transaction.bytes >= MAX_TRANSACTION_BYTES
-        {
+        if transaction.has_reached_limit(OVERDUE_FACTOR, clock) {
             self.start_commit().await?;
+        } else if transaction.has_reached_limit(1, clock) {
+            self.approach_commit().await?;
         } else if self.set.advance_writable(clock) {
             self.start_write(WorkingSet::take_writable).await?;
         }
         Ok((replies, effects))
+    }
+
+    /// Commits if that is a short write. Otherwise writes the next slice, unless the last is still running.
+    async fn approach_commit(&mut self) -> Result<(), DbError> {
+        if !self.set.exceeds_slice() {
+            self.start_commit().await
+        } else if self.connection.is_idle() {
+            self.start_write(WorkingSet::take_slice).await
+        } else {
+            Ok(())
+        }
     }
 
     async fn uncommitted_messages(

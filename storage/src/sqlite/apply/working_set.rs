@@ -41,6 +41,13 @@ pub struct CacheLimits {
     pub unsealed_keys: usize,
 }
 
+impl CacheLimits {
+    /// Twice an ordinary write, so that slices catch up with new changes.
+    const fn slice(self) -> usize {
+        self.write_threshold.saturating_mul(2)
+    }
+}
+
 impl Default for CacheLimits {
     fn default() -> Self {
         Self {
@@ -322,6 +329,17 @@ impl WorkingSet {
             self.written.insert(id);
         }
         changes
+    }
+
+    /// Whether more messages have changed than one [slice](Self::take_slice) takes.
+    pub(in crate::sqlite) fn exceeds_slice(&self) -> bool {
+        self.dirty.len() > self.limits.slice()
+    }
+
+    /// Like [`Self::take_writable`], for as many of the oldest changes as make a short write.
+    pub(in crate::sqlite) fn take_slice(&mut self) -> ChangeSet {
+        self.writable = self.dirty.len().min(self.limits.slice());
+        self.take_writable()
     }
 
     /// Like [`Self::take_writable`], for all changes.

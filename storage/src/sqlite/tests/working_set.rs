@@ -183,3 +183,43 @@ async fn entries_are_applied_while_a_commit_waits_and_readers_miss_none_of_its_m
     assert_eq!(machine.applied(), mark(3), "the commit has nothing of the later entries");
     assert_eq!(existing_messages(&machine, 1..=4).await.unwrap().len(), 2);
 }
+
+#[tokio::test]
+async fn entries_are_applied_while_a_checkpoint_waits_for_its_commit() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    let options = crate::sqlite::database::options(&folder.path().join("messages-0.db"));
+    let mut blocker = sqlx::ConnectOptions::connect(&options).await.unwrap();
+    sqlx::query("BEGIN IMMEDIATE").execute(&mut blocker).await.unwrap();
+    insert(&mut machine, claimed(1)).await;
+
+    let mut checkpoint = machine.begin_checkpoint().await.unwrap();
+    let early = tokio::time::timeout(Duration::from_millis(100), &mut checkpoint).await;
+    assert!(early.is_err(), "its commit waits for the other connection");
+    insert(&mut machine, claimed(2)).await;
+
+    sqlx::query("ROLLBACK").execute(&mut blocker).await.unwrap();
+    assert_eq!(checkpoint.await.unwrap(), Some(mark(1)));
+}
+
+#[tokio::test]
+async fn many_messages_in_flight_are_written_in_slices_and_committed_together() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    let options = crate::sqlite::database::options(&folder.path().join("messages-0.db"));
+    let mut other = sqlx::ConnectOptions::connect(&options).await.unwrap();
+    for index in 1..=MANY {
+        insert(&mut machine, claimed(index)).await;
+    }
+
+    let due = MAX_TRANSACTION_AGE.as_millis() as i64;
+    let mut committed = Vec::new();
+    for _ in 0..3 {
+        run_at(&mut machine, due, Command::Settle(Vec::new())).await;
+        machine.writer().wait_idle().await.unwrap();
+        let count = sqlx::query_scalar::<_, u64>("SELECT count(*) FROM messages");
+        committed.push(count.fetch_one(&mut other).await.unwrap());
+    }
+
+    assert_eq!(committed, [0, 0, MANY]);
+}
