@@ -22,17 +22,65 @@ pub(super) struct LimitedBy {
 impl LimitedBy {
     pub(super) fn new(bottleneck: Bottleneck, service: &Service) -> Self {
         let name = &service.name;
+        let floor = service.delivery.min_concurrency.unwrap_or(1);
         let (explanation, action) = match bottleneck {
-            Bottleneck::SlowStart => (
+            Bottleneck::SlowStart if floor > 1 => (
                 format!("the hub is still finding out how many deliveries at a time {name} can take"),
+                command::services_backlog(name),
+            ),
+            Bottleneck::SlowStart => (
+                format!(
+                    "the hub is still finding out how many deliveries at a time {name} can take: if you know, set \
+                     its `min_concurrency`"
+                ),
                 command::services_backlog(name),
             ),
             Bottleneck::Capacity => (
                 format!(
-                    "{name} is at its capacity, and further deliveries would only wait there or fail: give it more workers or \
+                    "{name} is at its capacity, and further deliveries would only wait there: give it more workers or \
                      instances"
                 ),
                 command::services_register(name, command::ADDRESS_PLACEHOLDER),
+            ),
+            Bottleneck::Instances => (
+                format!("{name} has lost instances, so the hub delivers only what the others can take"),
+                command::services_health(name),
+            ),
+            Bottleneck::Rejections => (
+                format!(
+                    "{name} responds with 429 or 503 to more deliveries at a time, so the hub has lowered its \
+                     concurrency: raise its own limit, or the quota of what it calls"
+                ),
+                command::breakers_show(name),
+            ),
+            Bottleneck::Errors => (
+                format!("most deliveries to {name} have failed, so the hub has lowered its concurrency"),
+                command::services_test(name),
+            ),
+            Bottleneck::Timeouts if floor > 1 => (
+                format!(
+                    "deliveries to {name} have timed out: its `min_concurrency` of {floor} may be more than it can \
+                     take, or its handlers need a longer `delivery.timeout_ms`"
+                ),
+                command::services_limit_floor(name, floor / 2),
+            ),
+            Bottleneck::Timeouts => (
+                format!(
+                    "deliveries to {name} have timed out after {} ms, so the hub has lowered its concurrency: if its \
+                     handlers need longer, raise `delivery.timeout_ms`",
+                    service.delivery.timeout_ms
+                ),
+                command::services_get(name),
+            ),
+            Bottleneck::RetryAfter => (
+                format!(
+                    "{name} has asked for a pause, with 429 or `Retry-After`: if it has a quota, set its `rate_per_second`"
+                ),
+                command::services_health(name),
+            ),
+            Bottleneck::Breaker => (
+                format!("the circuit breaker of {name} holds its deliveries back"),
+                command::breakers_show(name),
             ),
             Bottleneck::MaxConcurrency => {
                 let ceiling = service.delivery.max_concurrency;

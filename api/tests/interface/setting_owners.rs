@@ -253,3 +253,38 @@ async fn a_patch_is_refused_until_the_upgrade_is_finished() {
     let refusal = patch(&harness, json!({"tags": []})).await.expect(422).json();
     assert!(refusal["detail"].as_str().unwrap().contains("cluster upgrade --finish"), "{refusal}");
 }
+
+#[tokio::test]
+async fn a_minimum_concurrency_above_the_maximum_is_refused_with_its_field() {
+    let harness = with_stock(json!({"delivery": {"max_concurrency": 50}})).await;
+
+    let both = json!({"name": "stock", "delivery": {"min_concurrency": 51, "max_concurrency": 50}});
+    let patched = patch(&harness, json!({"delivery": {"min_concurrency": 51}})).await;
+    for response in [register(&harness, both).await, patched] {
+        assert_eq!(response.rejected(code::INVALID_FIELDS).pointers(), ["/delivery/min_concurrency"]);
+    }
+}
+
+#[tokio::test]
+async fn a_worker_still_registers_after_an_operator_has_set_the_maximum_below_its_minimum() {
+    let settings = json!({"name": "stock", "delivery": {"min_concurrency": 100}});
+    let harness = with_stock(settings.clone()).await;
+    patch(&harness, json!({"delivery": {"max_concurrency": 2}})).await.expect(200);
+
+    let registered = register(&harness, settings).await.expect(200).json();
+
+    assert_eq!(registered["service"]["delivery"]["max_concurrency"], 2);
+    let warning = registered["warnings"][0].as_str().unwrap();
+    assert!(warning.starts_with("`delivery.min_concurrency` applies only up to 2,"), "{warning}");
+}
+
+#[tokio::test]
+async fn a_manifest_can_repeat_an_operators_maximum_that_is_below_the_minimum() {
+    let harness = with_stock(json!({"delivery": {"min_concurrency": 100}})).await;
+    patch(&harness, json!({"delivery": {"max_concurrency": 2}})).await.expect(200);
+
+    let exported = json!({"name": "stock", "delivery": {"min_concurrency": 100, "max_concurrency": 2}});
+    let applied = register_with(&harness, "manifest=true", exported).await;
+
+    assert_eq!(applied["service"]["delivery"]["max_concurrency"], 2);
+}

@@ -132,3 +132,14 @@ async fn a_stuck_outbox_shows_in_the_overview_and_in_the_statistics_of_its_servi
 async fn a_relay_cannot_report_for_another_service() {
     Harness::new().call_as("blog", relay_report(Some("shop"))).await.expect(403);
 }
+
+#[tokio::test]
+async fn an_open_breaker_is_named_as_the_limit_of_waiting_messages() {
+    let harness = with_traffic().await;
+    let force_open = Call::post("/api/v1/circuit-breakers/stock/force-open").admin();
+    harness.call(force_open.json(&json!({"reason": "test"}))).await.expect(200);
+
+    let stats = get(&harness, "?service=stock").await;
+
+    assert_eq!(column(&stats["services"], "/limited_by/limit"), json!([null, "breaker"]));
+}

@@ -262,6 +262,9 @@ async fn for_the_limit_that_binds_with_the_command_that_raises_it() {
     for (bottleneck, words, action) in [
         (Bottleneck::Capacity, "is at its capacity", "services register stock URL"),
         (Bottleneck::MaxConcurrency, "`max_concurrency` of 8", "services limit stock --max-concurrency 16"),
+        (Bottleneck::Instances, "has lost instances", "services health stock"),
+        (Bottleneck::Rejections, "429 or 503", "breakers show stock"),
+        (Bottleneck::Timeouts, "timed out after 10000 ms", "services get stock"),
         (Bottleneck::Rate, "`rate_per_second` of 5", "services limit stock --rate 10"),
         (Bottleneck::Slots, "`delivery.slots`", "config show"),
         (Bottleneck::Bytes, "`delivery.max_bytes`", "config show"),

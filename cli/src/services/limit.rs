@@ -21,6 +21,9 @@ pub(super) struct Limit {
     /// Most deliveries at a time on one node, 1 to 10,000.
     #[arg(long, group = "limits", value_parser = clap::value_parser!(u16).range(1..=10_000), value_name = "N")]
     max_concurrency: Option<u16>,
+    /// Deliveries at a time on one node that the service can always take, 1 to 10,000.
+    #[arg(long, group = "limits", value_parser = clap::value_parser!(u16).range(1..=10_000), value_name = "N")]
+    min_concurrency: Option<u16>,
     /// Most deliveries a second from all nodes together, 1 to 100,000.
     #[arg(long, group = "limits", value_parser = clap::value_parser!(u32).range(1..=100_000), value_name = "N")]
     rate: Option<u32>,
@@ -67,11 +70,12 @@ impl Limit {
         let limit =
             |name: &str| delivery[name].as_u64().map_or_else(|| "none".to_owned(), |most| most.to_string());
         output::note(&format!(
-            "the limits of {}: max_concurrency {}, rate_per_second {}, tenant_concurrency {}",
+            "the limits of {}: max_concurrency {}, rate_per_second {}, tenant_concurrency {}, min_concurrency {}",
             self.name,
             limit("max_concurrency"),
             limit("rate_per_second"),
-            limit("tenant_concurrency")
+            limit("tenant_concurrency"),
+            limit("min_concurrency")
         ));
         Ok(())
     }
@@ -79,6 +83,7 @@ impl Limit {
     fn change_call(&self, before: &ExistingService) -> Result<Call, Failure> {
         let mut patch = SettingsPatch::default();
         patch.set.delivery.max_concurrency = self.max_concurrency;
+        patch.set.delivery.min_concurrency = self.min_concurrency;
         // Unlike `null`, 0 also lifts the rate of a manifest or a registration.
         patch.set.delivery.rate_per_second = if self.no_rate { Some(0) } else { self.rate };
         patch.set.delivery.tenant_concurrency =

@@ -37,7 +37,7 @@ pub(super) struct Register {
     ordering: Option<KeyOrdering>,
     /// The whole registration as JSON; - reads standard input.
     #[arg(long, value_name = "FILE|-", conflicts_with_all = ["name", "addresses", "path", "attempt_timeout", "types", "tags",
-        "health_check", "health_interval", "max_concurrency", "rate"])]
+        "health_check", "health_interval", "max_concurrency", "min_concurrency", "rate"])]
     file: Option<String>,
     /// Path of deliveries [default: /messages].
     #[arg(long, value_name = "PATH")]
@@ -49,6 +49,9 @@ pub(super) struct Register {
     /// [default: the nodes' delivery.default_max_concurrency].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=10_000), value_name = "N")]
     max_concurrency: Option<u16>,
+    /// Deliveries at a time on one node that the service can always take, 1 to 10,000 [default: 1].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=10_000), value_name = "N")]
+    min_concurrency: Option<u16>,
     /// Most deliveries a second from all nodes together, 1 to 100,000 [default: no limit].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000), value_name = "N")]
     rate: Option<u32>,
@@ -215,6 +218,7 @@ impl Register {
                 path: self.path.clone(),
                 timeout_ms: self.attempt_timeout.map(|seconds| saturate(seconds.saturating_mul(1000))),
                 max_concurrency: self.max_concurrency,
+                min_concurrency: self.min_concurrency,
                 rate_per_second: self.rate,
                 ..DeliveryInput::default()
             },

@@ -21,6 +21,7 @@ fn registration() -> Value {
         "instances": [{"id": "first", "url": "http://127.0.0.1:1", "weight": 5}],
         "delivery": {
             "mode": "push", "ordering": "strict", "path": "/in", "timeout_ms": 7000, "max_concurrency": 3,
+            "min_concurrency": 2,
             "rate_per_second": 9, "tenant_concurrency": 2, "max_age_s": 7200, "body": "content", "idempotency_key": "quoted",
         },
         "retry": {"max_retries": 2, "base_ms": 700, "cap_ms": 9000, "retry_on": [400], "never_on": [501]},

@@ -178,7 +178,7 @@ export interface components {
        * @description How long it took, in milliseconds.
        */
       duration_ms: number;
-      /** @description The class of transport error, if it did not; `retry_after` if the next attempt waits because the target asked for it; `reply_cut` if the reply was too long, incomplete or not text. */
+      /** @description The class of transport error, if it did not; `retry_after` if the next attempt waits because the target asked for it; `snoozed` if that wait uses no retry; `reply_cut` if the reply was too long, incomplete or not text. */
       error_class: (string | null) & (components["schemas"]["ErrorClass"] | unknown);
       /**
        * Format: int32
@@ -1193,6 +1193,11 @@ export interface components {
        * @description Most concurrent attempts from one node. Below this, the hub finds out what the service can take. The default is the nodes' `delivery.default_max_concurrency`: 10,000, or 200 in a cluster that was founded before version 0.5.
        */
       max_concurrency?: number | null;
+      /**
+       * Format: int32
+       * @description Deliveries at a time on one node that the service can always take; default 1. The adaptive limit never falls below it, but `Retry-After` and the circuit breaker still stop deliveries.
+       */
+      min_concurrency?: number | null;
       /** @description `push` (the default): the hub calls an instance. `pull`: consumers call `receive`, and the service has no instances, health check, breaker or rate. */
       mode?: components["schemas"]["DeliveryMode"] | null;
       /** @description `skip_dead_letters` (the default of a new service): an ordering key goes on past a dead letter. `strict`: it waits until that is replayed, replaced or discarded. Applies to messages that are accepted from now on. */
@@ -1219,7 +1224,19 @@ export interface components {
      * @description The limit that keeps due messages of a service waiting.
      * @enum {string}
      */
-    DeliveryLimit: "slow_start" | "capacity" | "max_concurrency" | "rate" | "slots" | "bytes";
+    DeliveryLimit:
+      | "slow_start"
+      | "capacity"
+      | "max_concurrency"
+      | "rate"
+      | "slots"
+      | "bytes"
+      | "instances"
+      | "rejections"
+      | "errors"
+      | "timeouts"
+      | "retry_after"
+      | "breaker";
     /**
      * @description How a service gets its messages.
      * @enum {string}
@@ -1245,6 +1262,11 @@ export interface components {
        * @description Most concurrent attempts from one node.
        */
       max_concurrency: number;
+      /**
+       * Format: int32
+       * @description The lowest adaptive limit on one node; 1 if absent.
+       */
+      min_concurrency?: number | null;
       /** @description `push`, `pull`, or `topic` for a topic. */
       mode: string & (components["schemas"]["ServiceMode"] | unknown);
       /** @description What a dead letter does to its ordering key: `skip_dead_letters` or `strict`. */
@@ -1354,7 +1376,7 @@ export interface components {
       skipped: components["schemas"]["SkippedMessageView"][];
     };
     /**
-     * @description Why a target gave no answer. `retry_after`: it asked for a pause. `reply_cut`: its reply was not kept. `damaged`: the node's copy of the message is damaged.
+     * @description Why a target gave no answer. `retry_after`: it asked for a pause. `reply_cut`: its reply was not kept. `damaged`: the node's copy of the message is damaged. `snoozed`: it asked for a delay that uses no retry.
      * @enum {string}
      */
     ErrorClass:
@@ -1370,7 +1392,8 @@ export interface components {
       | "lease_expired"
       | "retry_after"
       | "reply_cut"
-      | "damaged";
+      | "damaged"
+      | "snoozed";
     /**
      * @description Who changed a breaker.
      * @enum {string}
@@ -1444,7 +1467,7 @@ export interface components {
       /** @description What is wrong, in one sentence. */
       explanation: string;
       /**
-       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `undecided`, `unknown_transactions`, `upgrade_unfinished`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `tenant_paused` or `tenant_limit`.
+       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `snoozed`, `undecided`, `unknown_transactions`, `upgrade_unfinished`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `tenant_paused` or `tenant_limit`.
        * @example circuit_breaker
        */
       kind: string;
@@ -2406,6 +2429,8 @@ export interface components {
       reason?: string | null;
       /** @description No retry can succeed: the message becomes the dead letter `rejected`. */
       reject?: boolean;
+      /** @description The delay uses no retry. Needs `delay_seconds` of at least 1. */
+      snooze?: boolean;
     };
     /** @description A node's part in the statistics. */
     NodeCoverage: {
@@ -4713,7 +4738,8 @@ export interface components {
       | "operator"
       | "signal"
       | "tenant_paused"
-      | "tenant_limit";
+      | "tenant_limit"
+      | "snooze";
     /** @description The messages of one sender and one tenant. */
     WaitingFlow: {
       /** @description The sender. */
@@ -4743,7 +4769,7 @@ export interface components {
       action?: string | null;
       /** @description The reason as a sentence. */
       explanation: string;
-      /** @description `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`, `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `tenant_paused`, `tenant_limit`, `turn` or `replay` (it is a dead letter). For a participant also `transactions_resume`, and for a saga `operator` and `signal`. */
+      /** @description `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`, `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `snooze`, `tenant_paused`, `tenant_limit`, `turn` or `replay` (it is a dead letter). For a participant also `transactions_resume`, and for a saga `operator` and `signal`. */
       reason: string & (components["schemas"]["WaitReason"] | unknown);
       /**
        * Format: date-time

@@ -6,21 +6,27 @@
 //! without a queue. More calls only wait.
 //!
 //! - **Slow start** (BBR's Startup) doubles the limit in each round, for as long as the throughput follows.
+//!   Long, uneven calls raise it with each completion that overtakes earlier calls.
 //! - A **drain** (Drain and ProbeRTT) lowers the limit until the latency stops falling, and so measures the
 //!   baseline. It ends slow start, follows a sharp rise in latency, and recurs while calls queue.
 //! - In between (ProbeBW), the limit grows in increasing steps until the queue has its allowed length.
 //! - Rejections, timeouts and errors are what loss is to BBR: they lower the limit only if they are more than
 //!   stray ones.
+//! - After an idle time or a freeze, slow start begins closer to the last limit the longer the calls take.
 //!
 //! Unlike packets, calls differ in their own duration. So the baseline is a mean and not a minimum, and each
 //! comparison allows for the error of its sample. The simulation in `tests/program/concurrency` shows the
 //! effect of a change to any constant.
 
 mod baseline;
+mod calls;
 mod handler_time;
 mod limiter;
+mod phase;
+mod rise;
 mod round;
 mod shares;
+mod throttles;
 
 use std::time::Duration;
 
@@ -31,22 +37,35 @@ pub use shares::Shares;
 
 use crate::delivery::{Evidence, TargetResponse, TransportError};
 
+/// Calls may wait at the service for this part of the baseline, divided among the nodes.
+const QUEUE_RATIO: f64 = 0.3;
+/// A smaller part for each node would be lost in the noise.
+const MIN_QUEUE_RATIO: f64 = 0.1;
+
 /// What a limiter must know besides its own calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// The highest limit.
+    /// The lowest limit.
+    pub floor: u16,
+    /// The highest limit. It goes before the floor.
     pub ceiling: u16,
     /// The timeout of a call.
     pub timeout: Duration,
     /// How many nodes deliver.
     pub nodes: u16,
+    /// How many instances of the service may get calls.
+    pub instances: u16,
 }
 
 impl Bounds {
+    fn lowest(self) -> f64 {
+        self.floor.min(self.ceiling).max(1).into()
+    }
+
     /// For which part of the baseline calls may wait. A node's baseline can include the queue of the others,
     /// so the more nodes there are, the less each may add.
     fn queue_ratio(self) -> f64 {
-        (0.3 / f64::from(self.nodes.max(1))).max(0.1)
+        (QUEUE_RATIO / f64::from(self.nodes.max(1))).max(MIN_QUEUE_RATIO)
     }
 }
 
@@ -59,9 +78,9 @@ pub enum LoadSignal {
     Failed,
     /// No response came in time.
     TimedOut,
-    /// The service had no room for it.
+    /// The service had no room for it: 429 or 503, without `Retry-After`.
     Rejected,
-    /// The service had no room for it, and gets no calls for a while.
+    /// The service had no room for it, and has asked for a pause with `Retry-After`.
     Throttled,
     /// Nothing.
     Unknown,
@@ -74,6 +93,7 @@ impl LoadSignal {
         match (evidence, response) {
             (Evidence::NotCounted, _) => Self::Unknown,
             (Evidence::Success, _) => Self::Completed(took),
+            (Evidence::Throttle, TargetResponse::Http { retry_after: None, .. }) => Self::Rejected,
             (Evidence::Throttle, _) => Self::Throttled,
             (_, TargetResponse::Failed(TransportError::Timeout)) => Self::TimedOut,
             (_, TargetResponse::Http { status: 503, .. }) => Self::Rejected,
@@ -89,8 +109,16 @@ impl LoadSignal {
 pub enum Bottleneck {
     /// The adaptive limit, while it is still growing.
     SlowStart,
-    /// The adaptive limit, which has found what the service can take.
+    /// The adaptive limit, because more calls only wait at the service.
     Capacity,
+    /// The adaptive limit, which has fallen with the number of usable instances.
+    Instances,
+    /// The adaptive limit, which 429s or 503s have lowered.
+    Rejections,
+    /// The adaptive limit, which errors have lowered.
+    Errors,
+    /// The adaptive limit, which timeouts have lowered.
+    Timeouts,
     /// The service's `max_concurrency`.
     MaxConcurrency,
     /// The service's `rate_per_second`.
@@ -99,6 +127,10 @@ pub enum Bottleneck {
     Slots,
     /// The node's limit on bytes in flight.
     Bytes,
+    /// The pause that the service has asked for.
+    RetryAfter,
+    /// The service's circuit breaker.
+    Breaker,
 }
 
 impl Bottleneck {
@@ -108,10 +140,16 @@ impl Bottleneck {
         match self {
             Self::SlowStart => "slow_start",
             Self::Capacity => "capacity",
+            Self::Instances => "instances",
+            Self::Rejections => "rejections",
+            Self::Errors => "errors",
+            Self::Timeouts => "timeouts",
             Self::MaxConcurrency => "max_concurrency",
             Self::Rate => "rate",
             Self::Slots => "slots",
             Self::Bytes => "bytes",
+            Self::RetryAfter => "retry_after",
+            Self::Breaker => "breaker",
         }
     }
 }

@@ -9,6 +9,37 @@ use crate::time::Timestamp;
 const MIN_SAMPLING_TIME: Duration = Duration::from_millis(50);
 /// A round does not wait for the slowest one in this many calls.
 const STRAGGLER_RATIO: u32 = 20;
+/// No mean latency counts as lower than this, in seconds, because throughputs are divided by it.
+const MIN_LATENCY: f64 = 1e-6;
+
+/// The true mean is probably less than this many standard errors below the measured one.
+const LOWER_ERRORS: f64 = 1.5;
+/// A slow call takes this many standard deviations longer than the mean.
+pub(super) const SLOW_DEVIATIONS: f64 = 2.0;
+/// A load that has grown by this factor is clearly higher.
+const CLEAR_GROWTH: f64 = 1.2;
+/// The throughput keeps pace while the latency grows by at most this power of the load's growth.
+const LATENCY_EXPONENT: f64 = 0.25;
+/// The calls of a round did not queue if the service was working on this part of them at once.
+const CONCURRENT_PART: f64 = 0.8;
+
+/// More calls of a round than these are not stray.
+const STRAY_REJECTIONS: Stray = Stray { calls: 2, one_in: 8 };
+const STRAY_FAILURES: Stray = Stray { calls: 2, one_in: 2 };
+const STRAY_TIMEOUTS: Stray = Stray { calls: 1, one_in: 10 };
+
+/// A few `calls`, and beyond them one in so many.
+#[derive(Clone, Copy)]
+struct Stray {
+    calls: u32,
+    one_in: u32,
+}
+
+impl Stray {
+    const fn is_exceeded(self, count: u32, of: u32) -> bool {
+        count > self.calls + of / self.one_in
+    }
+}
 
 /// What a round has measured. Times are in seconds.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +64,7 @@ impl Measurement {
 
     /// The true mean is probably above this.
     pub(super) fn lower_mean(&self) -> f64 {
-        self.latency - 1.5 * self.error
+        self.latency - LOWER_ERRORS * self.error
     }
 
     /// The true mean is probably below this.
@@ -43,14 +74,22 @@ impl Measurement {
 
     /// The latency of a slow call.
     pub(super) fn high_latency(&self) -> f64 {
-        self.latency + 2.0 * self.deviation
+        self.latency + SLOW_DEVIATIONS * self.deviation
     }
 
     /// Whether the load is clearly higher than in `previous`, and the throughput has nearly kept pace with
     /// it.
     pub(super) fn has_scaled_from(&self, previous: Self) -> bool {
         let growth = self.load / previous.load;
-        growth >= 1.2 && self.lower_mean() < previous.latency * growth.min(2.0).powf(0.25)
+        growth >= CLEAR_GROWTH
+            && self.lower_mean() < previous.latency * growth.min(2.0).powf(LATENCY_EXPONENT)
+    }
+
+    /// Whether the latency is lower than in `other` by more than the error of both samples. `variation` is
+    /// the coefficient of variation of the latencies.
+    pub(super) fn is_clearly_below(&self, other: Self, variation: f64) -> bool {
+        let relative_error = variation * (self.count.recip() + other.count.recip()).sqrt();
+        self.latency < other.latency * (1.0 - relative_error)
     }
 }
 
@@ -61,6 +100,8 @@ pub(super) struct Round {
     pub(super) number: u64,
     /// The most calls in flight when a sampled call began.
     pub(super) load: u16,
+    /// The most calls that the service has been seen to work on at once.
+    pub(super) concurrent: u16,
     /// Rejected calls, sampled or not.
     pub(super) rejected: u32,
     /// Failed calls, sampled or not.
@@ -116,19 +157,24 @@ impl Round {
         !self.is_sampling(now) && self.pending <= self.sampled / STRAGGLER_RATIO
     }
 
+    /// Whether the service was working on nearly all calls at once.
+    pub(super) fn ran_concurrently(&self) -> bool {
+        f64::from(self.concurrent) >= CONCURRENT_PART * f64::from(self.load)
+    }
+
     /// Whether more calls were rejected than stray errors explain.
     pub(super) const fn has_many_rejections(&self) -> bool {
-        self.rejected >= 3 + self.started / 8
+        STRAY_REJECTIONS.is_exceeded(self.rejected, self.started)
     }
 
     /// Whether most calls failed.
     pub(super) const fn has_many_failures(&self) -> bool {
-        self.failed >= 3 + self.started / 2
+        STRAY_FAILURES.is_exceeded(self.failed, self.started)
     }
 
     /// Whether more calls timed out than a few bad messages explain.
     pub(super) const fn has_many_timeouts(&self) -> bool {
-        self.timed_out >= 2 + self.sampled / 10
+        STRAY_TIMEOUTS.is_exceeded(self.timed_out, self.sampled)
     }
 
     /// `None` if no sampled call has completed.
@@ -142,7 +188,7 @@ impl Round {
         latencies.add(latencies.max, self.pending);
 
         let count = f64::from(latencies.count);
-        let latency = (latencies.sum / count).max(1e-6);
+        let latency = (latencies.sum / count).max(MIN_LATENCY);
         let deviation = (latencies.sum_of_squares / count - latency * latency).max(0.0).sqrt();
         Some(Measurement {
             load: self.load.into(),

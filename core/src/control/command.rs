@@ -96,6 +96,7 @@ impl Registration {
 
         let needs = [
             (self.delivery.tenant_concurrency.is_some(), Formats::V0_6, "/delivery/tenant_concurrency"),
+            (self.delivery.min_concurrency.is_some(), Formats::V0_6, "/delivery/min_concurrency"),
             (has_long_value(&self.delivery.headers), Formats::V0_5, "/delivery/headers"),
             (
                 self.health_check.headers.as_deref().is_some_and(has_long_value),

@@ -136,6 +136,9 @@ impl State {
 
         let registration = update.registration(&owned);
         self.check_resolved(&registration, &owned, update.owner)?;
+        if let Some(error) = floor_above_ceiling(&registration, &owned, update.owner) {
+            return Err(vec![name_other_owner(error, &owned, update.owner)]);
+        }
         if owned.overridden(update.owner).next().is_some() {
             // These values apply as soon as the others are unset. The instances fit the mode that applies
             // now.
@@ -162,6 +165,23 @@ impl State {
         let errors: Vec<_> = errors.map(|error| name_other_owner(error, owned, author)).collect();
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
+}
+
+/// Only the author of the minimum is refused, and only for a maximum that it could change. Otherwise the
+/// maximum applies: an operator who lowers it must not make the next start of a worker fail.
+fn floor_above_ceiling(
+    registration: &Registration,
+    owned: &OwnedSettings,
+    author: SettingOwner,
+) -> Option<FieldError> {
+    let ceiling = registration.delivery.max_concurrency;
+    registration.delivery.min_concurrency.filter(|floor| *floor > ceiling)?;
+
+    let owner_of = |wanted| owned.owners().find(|(setting, _)| *setting == wanted).map(|(_, owner)| owner);
+    let is_authors = owner_of(Setting::MinConcurrency) == Some(author)
+        && owner_of(Setting::MaxConcurrency) <= Some(author);
+    let detail = format!("must not be above `max_concurrency`, which is {ceiling}");
+    is_authors.then(|| FieldError::invalid("/delivery/min_concurrency", detail))
 }
 
 /// A value of another owner can contradict the author's, who would not find it in the request.

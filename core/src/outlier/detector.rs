@@ -95,6 +95,17 @@ impl OutlierDetector {
         }
     }
 
+    /// How many instances may get any call, and not only a trial.
+    #[must_use]
+    pub fn usable(&self, service: &Service, now: Timestamp) -> usize {
+        let any_passes = service.instances.values().any(Instance::is_available);
+        let is_usable = |instance: &&Instance| {
+            let suspect = any_passes && !instance.is_available();
+            matches!(self.availability_of(instance, suspect, now), Availability::Healthy { .. })
+        };
+        service.deliverable().filter(is_usable).count()
+    }
+
     /// Begins a call to this instance. If the instance is due for a trial, this call is the trial.
     pub fn begin(&mut self, service: &Service, instance: &Instance, now: Timestamp) -> InstanceCall {
         let trial = self.availability(service, instance, now) == Availability::TrialDue;

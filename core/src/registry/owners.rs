@@ -153,6 +153,6 @@ fn imply_http_check(settings: &mut ServiceSettings) {
 /// Whether a service in the mode `pull` cannot have the setting.
 #[must_use]
 pub fn needs_push(setting: Setting) -> bool {
-    matches!(setting, Setting::CheckKind | Setting::Body | Setting::Rate)
+    matches!(setting, Setting::CheckKind | Setting::Body | Setting::Rate | Setting::MinConcurrency)
         || setting.name().starts_with("breaker.")
 }

@@ -119,6 +119,9 @@ pub struct DeliverySettings {
     /// Maximum attempts at a time on one node, 1 to 10,000. The adaptive limit stays at or below it. The
     /// default of a registration depends on the cluster; the one here is valid in all formats.
     pub max_concurrency: u16,
+    /// The lowest adaptive limit on one node; 1 if `None`. `max_concurrency` goes before it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_concurrency: Option<u16>,
     /// Extra headers for every delivery: lower-case names, none hop-by-hop, none of the hub's own.
     pub headers: Vec<(Arc<str>, Arc<str>)>,
     /// In seconds: older messages become dead letters; the hub's `max_age` (7 days) if `None`.
@@ -166,6 +169,7 @@ impl Default for DeliverySettings {
             max_age_s: None,
             rate_per_second: None,
             tenant_concurrency: None,
+            min_concurrency: None,
             idempotency_key: KeyFormat::Bare,
             body: BodyFormat::Envelope,
             ordering: KeyOrdering::SkipDeadLetters,

@@ -186,6 +186,7 @@ fn check_push_only(errors: &mut Vec<FieldError>, registration: &Registration) {
         ("/breaker", registration.breaker.is_some()),
         ("/delivery/body", registration.delivery.body != BodyFormat::Envelope),
         ("/delivery/rate_per_second", registration.delivery.rate_per_second.is_some()),
+        ("/delivery/min_concurrency", registration.delivery.min_concurrency.is_some()),
     ] {
         if is_set {
             let detail =
@@ -243,6 +244,9 @@ fn check_delivery(errors: &mut Vec<FieldError>, delivery: &DeliverySettings) {
         1,
         DeliverySettings::MAX_CONCURRENCY,
     );
+    if let Some(floor) = delivery.min_concurrency {
+        check_range(errors, "/delivery/min_concurrency", floor, 1, DeliverySettings::MAX_CONCURRENCY);
+    }
     if let Some(rate) = delivery.rate_per_second {
         check_range(errors, "/delivery/rate_per_second", rate, 1, DeliverySettings::MAX_PER_SECOND);
     }

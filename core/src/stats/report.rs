@@ -187,8 +187,9 @@ pub struct Report {
     #[serde(default)]
     pub failure_ages: HashMap<ServiceName, Duration>,
     /// What limits each service with waiting messages, whatever the period. Nodes of version 0.4 leave it
-    /// out.
-    #[serde(default)]
+    /// out. Those of version 0.5 would refuse the whole report for a value that they do not know, so it is
+    /// written under a name that they ignore.
+    #[serde(default, rename = "limited_by", alias = "bottlenecks")]
     pub bottlenecks: Bottlenecks,
     /// The last reports of relays to this node. Nodes of version 0.4 leave it out, and [`Self::merge`]
     /// ignores it.

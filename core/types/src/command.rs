@@ -59,6 +59,7 @@ commands! {
     services_test(name) = "services test {}";
     services_register(name, address) = "services register {} {}";
     services_limit_concurrency(name, count) = "services limit {} --max-concurrency {}";
+    services_limit_floor(name, count) = "services limit {} --min-concurrency {}";
     services_flows(name) = "services flows {}";
     services_limit_tenants(name, count) = "services limit {} --tenant-concurrency {}";
     services_limit_rate(name, rate) = "services limit {} --rate {}";

@@ -105,7 +105,8 @@ enums! {
     /// The limit that keeps due messages of a service waiting.
     DeliveryLimit {
         SlowStart = "slow_start", Capacity = "capacity", MaxConcurrency = "max_concurrency", Rate = "rate",
-        Slots = "slots", Bytes = "bytes",
+        Slots = "slots", Bytes = "bytes", Instances = "instances", Rejections = "rejections", Errors = "errors",
+        Timeouts = "timeouts", RetryAfter = "retry_after", Breaker = "breaker",
     }
 
     /// What the relays of a service report about its outbox table.

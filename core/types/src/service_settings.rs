@@ -84,6 +84,11 @@ pub struct DeliveryInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
     pub max_concurrency: Option<u16>,
+    /// Deliveries at a time on one node that the service can always take; default 1. The adaptive limit never
+    /// falls below it, but `Retry-After` and the circuit breaker still stop deliveries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
+    pub min_concurrency: Option<u16>,
     /// Additional headers for every delivery. The value `(hidden)` leaves a registered one as it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<BTreeMap<String, String>>))]
@@ -267,6 +272,7 @@ setting_fields! {
     Path = delivery.path,
     Timeout = delivery.timeout_ms,
     MaxConcurrency = delivery.max_concurrency,
+    MinConcurrency = delivery.min_concurrency,
     Headers = delivery.headers,
     MaxAge = delivery.max_age_s,
     Rate = delivery.rate_per_second,

@@ -126,6 +126,9 @@ pub struct DeliveryView {
     pub timeout_ms: u32,
     /// Most concurrent attempts from one node.
     pub max_concurrency: u16,
+    /// The lowest adaptive limit on one node; 1 if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_concurrency: Option<u16>,
     /// Additional headers for every delivery. Others than the service itself and operators see `(hidden)`
     /// instead of the values.
     pub headers: BTreeMap<String, String>,

@@ -73,6 +73,7 @@ fn delivery(reader: &mut Reader<'_, '_, '_>, base: Option<&DeliveryInput>) -> De
         path: reader.string("path"),
         timeout_ms: reader.number("timeout_ms", 100, MAX_ATTEMPT_TIMEOUT_MS),
         max_concurrency: reader.number("max_concurrency", 1, DeliverySettings::MAX_CONCURRENCY),
+        min_concurrency: reader.number("min_concurrency", 1, DeliverySettings::MAX_CONCURRENCY),
         headers: headers(reader, base.map(|base| &base.headers)),
         max_age_s: reader.number("max_age_s", 1, 31_536_000),
         rate_per_second: reader.number("rate_per_second", min_limit.into(), DeliverySettings::MAX_PER_SECOND),

@@ -52,6 +52,7 @@ pub(super) fn service_view(service: &Service, state: &control::State, caller: &P
             path: delivery.path.to_string(),
             timeout_ms: delivery.timeout_ms,
             max_concurrency: delivery.max_concurrency,
+            min_concurrency: delivery.min_concurrency,
             headers: headers::to_view(&delivery.headers, shows_values),
             max_age_s: delivery.max_age_s,
             rate_per_second: delivery.rate_per_second,

@@ -93,7 +93,15 @@ fn ineffective(hub: &Hub, service: &Service) -> Vec<(Setting, String)> {
             );
             (Setting::MaxConcurrency, problem)
         });
-        return Vec::from_iter(warning);
+        let highest = most.min(delivery.max_concurrency.into());
+        let floor = delivery.min_concurrency.filter(|floor| u64::from(*floor) > highest).map(|_| {
+            let problem = format!(
+                "applies only up to {highest}, the lower of `max_concurrency` and a service's share of this node's \
+                 delivery slots"
+            );
+            (Setting::MinConcurrency, problem)
+        });
+        return warning.into_iter().chain(floor).collect();
     }
 
     let defaults = DeliverySettings::default();

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::future::join;
+use hub_core::concurrency::Bottleneck;
 use hub_core::control::State;
 use hub_core::id::ServiceName;
 use hub_core::registry::CheckKind;
@@ -157,7 +158,18 @@ impl Snapshot {
             .map_or(EffectiveState::Closed, |breaker| EffectiveState::of(breaker, self.coverage.end));
         let wait = self.backlogs.as_ref().and_then(|(_, waits)| waits.get(name)).copied();
         let severity = self.severity(name, &counts);
-        let bottleneck = self.report.bottlenecks.get(name).filter(|_| wait.is_some());
+        let bottleneck = match breaker {
+            _ if service.is_some_and(|service| service.paused) => None,
+            EffectiveState::Closed | EffectiveState::ForcedClosed | EffectiveState::Observe => {
+                self.report.bottlenecks.get(name).copied().filter(|_| wait.is_some())
+            }
+            EffectiveState::Open
+            | EffectiveState::ProbeDue
+            | EffectiveState::HalfOpen
+            | EffectiveState::ForcedOpen => {
+                backlog.filter(|backlog| backlog.depth > 0).map(|_| Bottleneck::Breaker)
+            }
+        };
 
         ServiceStats {
             name: name.clone(),
@@ -170,7 +182,7 @@ impl Snapshot {
             failing: severity.is_some(),
             severity,
             unpolled_since: service.and_then(|service| self.polls.unpolled_since(service, &backlog?, wait?)),
-            limited_by: bottleneck.zip(service).map(|(limit, service)| LimitedBy::new(*limit, service)),
+            limited_by: bottleneck.zip(service).map(|(limit, service)| LimitedBy::new(limit, service)),
             outbox: self.outboxes.get(name).map(|outbox| OutboxView::new(name, &outbox, self.coverage.end)),
             traffic: self.traffic(&counts.total),
             backlog: backlog.map(|backlog| backlog.depth),

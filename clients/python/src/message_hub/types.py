@@ -254,7 +254,18 @@ DeadReason: TypeAlias = Literal[
 
 
 DeliveryLimit: TypeAlias = Literal[
-    'slow_start', 'capacity', 'max_concurrency', 'rate', 'slots', 'bytes'
+    'slow_start',
+    'capacity',
+    'max_concurrency',
+    'rate',
+    'slots',
+    'bytes',
+    'instances',
+    'rejections',
+    'errors',
+    'timeouts',
+    'retry_after',
+    'breaker',
 ]
 
 
@@ -326,6 +337,7 @@ ErrorClass: TypeAlias = Literal[
     'retry_after',
     'reply_cut',
     'damaged',
+    'snoozed',
 ]
 
 
@@ -613,6 +625,7 @@ class NackInput(TypedDict):
     delay_seconds: NotRequired[int | None]
     reason: NotRequired[str | None]
     reject: NotRequired[bool]
+    snooze: NotRequired[bool]
 
 
 class NodeCoverage(TypedDict):
@@ -1392,6 +1405,7 @@ WaitReason: TypeAlias = Literal[
     'signal',
     'tenant_paused',
     'tenant_limit',
+    'snooze',
 ]
 
 
@@ -1752,6 +1766,7 @@ class DeliveryInput(TypedDict):
     idempotency_key: NotRequired[KeyForm | None]
     max_age_s: NotRequired[int | None]
     max_concurrency: NotRequired[int | None]
+    min_concurrency: NotRequired[int | None]
     mode: NotRequired[DeliveryMode | None]
     ordering: NotRequired[KeyOrdering | None]
     path: NotRequired[str | None]
@@ -1770,6 +1785,7 @@ class DeliveryView(TypedDict):
     idempotency_key: KeyForm | str
     max_age_s: NotRequired[int | None]
     max_concurrency: int
+    min_concurrency: NotRequired[int | None]
     mode: ServiceMode | str
     ordering: NotRequired[KeyOrdering | str]
     path: str

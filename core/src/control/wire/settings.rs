@@ -93,6 +93,8 @@ pub(super) struct SettingsV1 {
     tags: Option<TextList>,
     #[prost(uint32, optional, tag = "38")]
     tenant_concurrency: Option<u32>,
+    #[prost(uint32, optional, tag = "39")]
+    min_concurrency: Option<u32>,
 }
 
 impl From<&ServiceSettings> for SettingsV1 {
@@ -115,6 +117,7 @@ impl From<&ServiceSettings> for SettingsV1 {
             path: delivery.path,
             timeout_ms: delivery.timeout_ms,
             max_concurrency: delivery.max_concurrency.map(u32::from),
+            min_concurrency: delivery.min_concurrency.map(u32::from),
             headers: delivery.headers.map(Into::into),
             max_age_s: delivery.max_age_s,
             rate_per_second: delivery.rate_per_second,
@@ -163,6 +166,7 @@ impl TryFrom<SettingsV1> for ServiceSettings {
                 path: stored.path,
                 timeout_ms: stored.timeout_ms,
                 max_concurrency: stored.max_concurrency.map(narrow).transpose()?,
+                min_concurrency: stored.min_concurrency.map(narrow).transpose()?,
                 headers: stored.headers.map(Into::into),
                 max_age_s: stored.max_age_s,
                 rate_per_second: stored.rate_per_second,

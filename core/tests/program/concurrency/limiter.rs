@@ -6,7 +6,8 @@ use hub_core::concurrency::{Bounds, Limiter, LoadSignal};
 use hub_core::time::Timestamp;
 use proptest::prelude::*;
 
-const BOUNDS: Bounds = Bounds { ceiling: 10_000, timeout: Duration::from_secs(10), nodes: 1 };
+const BOUNDS: Bounds =
+    Bounds { floor: 1, ceiling: 10_000, timeout: Duration::from_secs(10), nodes: 1, instances: 1 };
 const SECOND: Duration = Duration::from_secs(1);
 
 struct Node {
@@ -69,6 +70,23 @@ fn after_timeouts_the_limit_soon_returns_to_half_of_what_it_was_also_with_slow_h
         node.call(node.limiter.limit(), LoadSignal::Completed(6 * SECOND));
     }
     assert_eq!(node.limiter.limit(), 64);
+}
+
+#[test]
+fn instances_that_return_bring_back_their_share_of_the_limit_and_new_ones_add_nothing() {
+    let mut node = Node::new();
+    node.fill(5);
+    let mut limit_with = |instances| {
+        node.limiter.sync(Bounds { instances, ..BOUNDS }, node.now);
+        node.limiter.limit()
+    };
+
+    assert_eq!([4, 1, 0, 2, 4, 8].map(&mut limit_with), [128, 32, 32, 64, 128, 128]);
+}
+
+#[test]
+fn the_ceiling_goes_before_the_floor() {
+    assert_eq!(Limiter::new(Bounds { floor: 500, ceiling: 2, ..BOUNDS }).limit(), 2);
 }
 
 fn signal() -> impl Strategy<Value = LoadSignal> {

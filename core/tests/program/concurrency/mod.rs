@@ -1,5 +1,6 @@
 //! The limiter against simulated services. Each case is seeded.
 
+mod first_minutes;
 mod limiter;
 mod simulation;
 
@@ -96,7 +97,7 @@ fn stray_500s_and_503s_cost_no_capacity() {
     for error in [LoadSignal::Failed, LoadSignal::Rejected] {
         for (service, nodes) in cases(&[4, 500], &[100 * MS, 2 * SECOND], &[1, 3]) {
             assert_reaches_capacity(
-                &mut start(Service { stray_error: Some(error), ..service }, nodes),
+                &mut start(Service { stray_error: Some((error, 20)), ..service }, nodes),
                 nodes,
             );
         }

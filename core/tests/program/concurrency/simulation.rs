@@ -1,16 +1,18 @@
-//! A service and the nodes that deliver an endless backlog to it, in virtual time. Times are in microseconds.
+//! A service and the nodes that deliver a backlog to it, in virtual time. Times are in microseconds.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::time::Duration;
 
-use hub_core::concurrency::{Bounds, Limiter, LoadSignal, Ticket};
+use hub_core::concurrency::{Bottleneck, Bounds, Limiter, LoadSignal, Ticket};
 use hub_core::time::Timestamp;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 pub(super) const MS: u64 = 1_000;
 pub(super) const SECOND: u64 = 1_000 * MS;
+/// How often the dispatcher reads the limit of a service that has no free slot.
+const POLL_INTERVAL: u64 = 250 * MS;
 
 /// How the times of a handler vary around their mean.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -21,6 +23,10 @@ pub(super) enum Shape {
     LongTail,
     /// One call in five takes a hundred times as long as the others.
     Mixed,
+    /// One call in five takes fifty times as long: 5 s and 100 ms, with a mean of 1.08 s.
+    TwoTypes,
+    /// Uniformly over a factor of thirty, like calls to a language model: 2 to 60 s, with a mean of 31 s.
+    Wide,
 }
 
 impl Shape {
@@ -31,26 +37,47 @@ impl Shape {
             Self::LongTail => (0.513 / (1.0 - quantile).sqrt()).min(10.0),
             Self::Mixed if quantile < 0.8 => 0.048,
             Self::Mixed => 4.808,
+            Self::TwoTypes if quantile < 0.8 => 0.1 / 1.08,
+            Self::TwoTypes => 5.0 / 1.08,
+            Self::Wide => (2.0 + 58.0 * quantile) / 31.0,
         }
     }
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Service {
+    /// The workers of all its instances.
     pub(super) workers: usize,
+    /// How many instances work. They share one queue.
+    pub(super) instances: u16,
     /// The mean time of its handler.
     pub(super) handler: u64,
     pub(super) shape: Shape,
     /// Its response to a call that finds no free worker. With `None`, the call waits, and is handled even
     /// after its timeout.
     pub(super) when_busy: Option<LoadSignal>,
-    /// Its immediate response to one call in twenty.
-    pub(super) stray_error: Option<LoadSignal>,
+    /// Its immediate response to one call in so many.
+    pub(super) stray_error: Option<(LoadSignal, u32)>,
+    /// With `None`, the default of ten seconds, or twice the handler's longest time for each node.
+    pub(super) timeout: Option<u64>,
+    pub(super) min_concurrency: u16,
+    /// Whether calls that begin together arrive in any order.
+    pub(super) reorders: bool,
 }
 
 impl Service {
     pub(super) fn new(workers: usize, handler: u64) -> Self {
-        Self { workers, handler, shape: Shape::Even, when_busy: None, stray_error: None }
+        Self {
+            workers,
+            instances: 1,
+            handler,
+            shape: Shape::Even,
+            when_busy: None,
+            stray_error: None,
+            timeout: None,
+            min_concurrency: 1,
+            reorders: false,
+        }
     }
 }
 
@@ -59,6 +86,7 @@ impl Service {
 pub(super) struct Outcome {
     /// The part of the workers' time that went into calls which completed in time.
     pub(super) utilization: f64,
+    pub(super) begun: u64,
     pub(super) completed: u64,
     pub(super) timeouts: u64,
     pub(super) rejected: u64,
@@ -69,6 +97,8 @@ pub(super) struct Outcome {
 enum Event {
     Claimed { node: usize, count: u16, load: u16 },
     PauseEnded { node: usize },
+    Polled { node: usize },
+    Arrived { call: usize },
     Handled { call: usize, work: u64 },
     Refused { call: usize, is_stray: bool },
     TimedOut { call: usize },
@@ -79,6 +109,7 @@ struct Node {
     /// Slots for claims and calls.
     held: u16,
     is_claiming: bool,
+    will_poll: bool,
     paused_until: u64,
     clock_offset: u64,
 }
@@ -98,6 +129,9 @@ struct Call {
 pub(super) struct Simulation {
     /// A test may change it between two runs.
     pub(super) service: Service,
+    /// The messages that wait for a claim.
+    backlog: u64,
+    frozen_until: u64,
     timeout: u64,
     cluster_size: u16,
     random: SmallRng,
@@ -116,13 +150,22 @@ pub(super) struct Simulation {
 }
 
 impl Simulation {
-    /// The timeout is the default of ten seconds, or twice the handler's longest time for each node.
+    /// Begins with an endless backlog.
     pub(super) fn new(service: Service, nodes: u16, seed: u64) -> Self {
+        let mut simulation = Self::idle(service, nodes, seed);
+        simulation.accept(u64::MAX);
+        simulation
+    }
+
+    /// Begins without messages.
+    pub(super) fn idle(service: Service, nodes: u16, seed: u64) -> Self {
         let longest = (service.handler as f64 * service.shape.at(1.0)) as u64;
         let mut random = SmallRng::seed_from_u64(seed);
         let mut simulation = Self {
             service,
-            timeout: (2 * longest * u64::from(nodes)).max(10 * SECOND),
+            backlog: 0,
+            frozen_until: 0,
+            timeout: service.timeout.unwrap_or_else(|| (2 * longest * u64::from(nodes)).max(10 * SECOND)),
             cluster_size: nodes,
             now: random.random_range(0..100_000 * SECOND),
             random,
@@ -146,8 +189,50 @@ impl Simulation {
     pub(super) fn add_node(&mut self) {
         let limiter = Limiter::new(self.bounds());
         let clock_offset = self.random.random_range(0..10 * MS);
-        self.nodes.push(Node { limiter, held: 0, is_claiming: false, paused_until: 0, clock_offset });
+        self.nodes.push(Node {
+            limiter,
+            held: 0,
+            is_claiming: false,
+            will_poll: false,
+            paused_until: 0,
+            clock_offset,
+        });
         self.claim(self.nodes.len() - 1);
+    }
+
+    /// Adds messages to the backlog.
+    pub(super) fn accept(&mut self, count: u64) {
+        self.backlog = self.backlog.saturating_add(count);
+        (0..self.nodes.len()).for_each(|node| self.claim(node));
+    }
+
+    /// Stops all handlers for a while, like a long pause of the service's process.
+    pub(super) fn freeze(&mut self, duration: u64) {
+        self.frozen_until = self.now + duration;
+    }
+
+    /// Kills all instances but `survivors`. The calls that the others held fail at once.
+    pub(super) fn kill_instances(&mut self, survivors: u16) {
+        let instances = usize::from(std::mem::replace(&mut self.service.instances, survivors));
+        self.service.workers = self.service.workers * usize::from(survivors) / instances;
+
+        let is_lost = |call: usize| call % instances >= usize::from(survivors);
+        self.queue.retain(|call| !is_lost(*call));
+        self.events
+            .retain(|Reverse((_, event))| !matches!(event, Event::Handled { call, .. } if is_lost(*call)));
+        self.busy =
+            self.events.iter().filter(|Reverse((_, event))| matches!(event, Event::Handled { .. })).count();
+
+        // The node ejects an instance after its first few failures, so these say nothing about the load.
+        (0..self.calls.len())
+            .filter(|call| is_lost(*call))
+            .for_each(|call| self.finish(call, LoadSignal::Unknown));
+        self.start_handlers();
+    }
+
+    /// Why the first node's limit is what it is.
+    pub(super) fn bottleneck(&self) -> Bottleneck {
+        self.nodes[0].limiter.bottleneck()
     }
 
     /// The sum of the nodes' limits.
@@ -173,7 +258,13 @@ impl Simulation {
     }
 
     fn bounds(&self) -> Bounds {
-        Bounds { ceiling: 10_000, timeout: Duration::from_micros(self.timeout), nodes: self.cluster_size }
+        Bounds {
+            floor: self.service.min_concurrency,
+            ceiling: 10_000,
+            timeout: Duration::from_micros(self.timeout),
+            nodes: self.cluster_size,
+            instances: self.service.instances,
+        }
     }
 
     fn next_event(&mut self, end: u64) -> Option<(u64, Event)> {
@@ -196,6 +287,14 @@ impl Simulation {
                 self.claim(node);
             }
             Event::PauseEnded { node } => self.claim(node),
+            Event::Polled { node } => {
+                self.nodes[node].will_poll = false;
+                self.claim(node);
+            }
+            Event::Arrived { call } => self.receive(call),
+            Event::Handled { .. } if self.now < self.frozen_until => {
+                self.schedule(self.frozen_until - self.now, event);
+            }
             Event::Handled { call, work } => {
                 self.busy -= 1;
                 self.start_handlers();
@@ -205,7 +304,7 @@ impl Simulation {
                     self.finish(call, LoadSignal::Completed(Duration::from_micros(self.now - started)));
                 }
             }
-            Event::Refused { call, is_stray: true } => self.finish(call, self.service.stray_error.unwrap()),
+            Event::Refused { call, is_stray: true } => self.finish(call, self.service.stray_error.unwrap().0),
             Event::Refused { call, is_stray: false } => self.finish(call, self.service.when_busy.unwrap()),
             Event::TimedOut { call } => self.finish(call, LoadSignal::TimedOut),
         }
@@ -220,13 +319,16 @@ impl Simulation {
         }
 
         node.limiter.sync(bounds, node.clock(self.now));
-        let count = node.limiter.limit().saturating_sub(node.held);
+        let count = self.backlog.min(node.limiter.limit().saturating_sub(node.held).into()) as u16;
         if count > 0 {
+            self.backlog -= u64::from(count);
             node.held += count;
             node.is_claiming = true;
             let load = node.held;
             let delay = self.random.random_range(MS..2 * MS);
             self.schedule(delay, Event::Claimed { node: index, count, load });
+        } else if self.backlog > 0 && !std::mem::replace(&mut node.will_poll, true) {
+            self.schedule(POLL_INTERVAL, Event::Polled { node: index });
         }
     }
 
@@ -236,8 +338,19 @@ impl Simulation {
         let call = self.calls.len();
         self.calls.push(Some(Call { node: index, ticket, started: self.now }));
         self.deadlines.push_back((self.now + self.timeout, call));
+        self.outcome.begun += 1;
 
-        let is_stray = self.service.stray_error.is_some() && self.random.random_range(0..20) == 0;
+        if self.service.reorders {
+            let delay = self.random.random_range(0..MS);
+            self.schedule(delay, Event::Arrived { call });
+        } else {
+            self.receive(call);
+        }
+    }
+
+    fn receive(&mut self, call: usize) {
+        let is_stray =
+            self.service.stray_error.is_some_and(|(_, one_in)| self.random.random_ratio(1, one_in));
         if is_stray || (self.service.when_busy.is_some() && self.busy >= self.service.workers) {
             self.schedule(MS / 2, Event::Refused { call, is_stray });
         } else {

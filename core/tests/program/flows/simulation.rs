@@ -221,7 +221,7 @@ impl Simulation {
         }
 
         if self.breaker.sync(Some(&self.record), now) {
-            self.limiter.restart(1);
+            self.limiter.restart();
             self.pauses = TenantPauses::default();
         }
         self.limiter.sync(bounds(self.max_concurrency), now);
@@ -407,5 +407,5 @@ impl Simulation {
 }
 
 const fn bounds(ceiling: u16) -> Bounds {
-    Bounds { ceiling, timeout: TIMEOUT, nodes: 1 }
+    Bounds { floor: 1, ceiling, timeout: TIMEOUT, nodes: 1, instances: 1 }
 }

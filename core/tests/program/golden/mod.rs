@@ -79,6 +79,7 @@ fn registration() -> Registration {
             ordering: KeyOrdering::SkipDeadLetters,
             mode: hub_core::registry::DeliveryMode::Push,
             tenant_concurrency: None,
+            min_concurrency: None,
         },
         retry: RetryPolicy {
             base_ms: 5,

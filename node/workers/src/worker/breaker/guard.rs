@@ -58,6 +58,15 @@ pub struct CallDetails<'a> {
     pub tenant: Option<TenantCall<'a>>,
 }
 
+/// What follows from the end of a call.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CallEnd {
+    /// When its message may be tried again, if the target's other messages should go first.
+    pub others_first: Option<Timestamp>,
+    /// Whether the target had no room for it, but takes nearly all other calls.
+    pub is_stray_rejection: bool,
+}
+
 impl CallDetails<'_> {
     const fn of(call: &CallSample) -> Self {
         Self {
@@ -117,12 +126,12 @@ impl CallGuard {
     /// Records the result. Returns when the message may be tried again, if the target's other messages should
     /// go first.
     pub fn finish(self, call: &CallSample) -> Option<Timestamp> {
-        self.finish_with(call, CallDetails::of(call))
+        self.finish_with(call, CallDetails::of(call)).others_first
     }
 
-    /// The same, with all that the call has shown.
-    pub fn finish_with(mut self, call: &CallSample, details: CallDetails<'_>) -> Option<Timestamp> {
-        let in_flight = self.in_flight.take()?;
+    /// Records the result, with all that the call has shown.
+    pub fn finish_with(mut self, call: &CallSample, details: CallDetails<'_>) -> CallEnd {
+        let Some(in_flight) = self.in_flight.take() else { return CallEnd::default() };
         self.shared.finish(&self.service, &in_flight, self.instance_call.get(), call, details)
     }
 
@@ -133,7 +142,7 @@ impl CallGuard {
             self.in_flight.as_ref().is_some_and(|in_flight| in_flight.started.permit == CallPermit::Normal);
         let is_counted = !is_normal || call.evidence == Evidence::Success;
         let evidence = if is_counted { call.evidence } else { Evidence::NotCounted };
-        self.finish_with(&CallSample { evidence, ..*call }, CallDetails::of(call))
+        self.finish_with(&CallSample { evidence, ..*call }, CallDetails::of(call)).others_first
     }
 }
 

@@ -13,7 +13,7 @@ mod worker;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use guard::{CallDetails, CallGuard, EarlierAttempts};
+pub use guard::{CallDetails, CallEnd, CallGuard, EarlierAttempts};
 pub use options::{Options, Ports};
 pub use table::{ConcurrencyLimit, Handle};
 pub use worker::BreakerWorker;

@@ -11,7 +11,7 @@ use hub_core::breaker::{
     CallContext, CallPermit, CallSample, Config, Gate, LocalBreaker, Mode, NextReport, Phase, ProbeOutcome,
     Record, Refused, Report,
 };
-use hub_core::concurrency::{Bounds, HandlerTime, Limiter, LoadSignal};
+use hub_core::concurrency::{Bottleneck, Bounds, HandlerTime, Limiter, LoadSignal};
 use hub_core::control::State;
 use hub_core::delivery::{Evidence, RetryBudget};
 use hub_core::fairness::{Attribution, TenantKey, TenantPauses};
@@ -27,7 +27,7 @@ use imbl::OrdSet;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::guard::{CallDetails, CallGuard, EarlierAttempts, InFlight};
+use super::guard::{CallDetails, CallEnd, CallGuard, EarlierAttempts, InFlight};
 use super::metrics::Metrics;
 use crate::worker::Registry;
 
@@ -49,8 +49,8 @@ pub struct ConcurrencyLimit {
     pub gate: Gate,
     /// Maximum number of deliveries in progress.
     pub max: u16,
-    /// Whether that is still growing towards the target's capacity.
-    pub is_ramping_up: bool,
+    /// Why that is not higher.
+    pub bottleneck: Bottleneck,
     /// Whether its calls have been timing out, too few of them for a verdict.
     pub is_silent: bool,
     /// Whether this node has paused any of its tenants.
@@ -101,6 +101,8 @@ pub(super) struct Target {
     pauses: TenantPauses,
     /// Whether it had several instances.
     has_multiple_instances: bool,
+    /// Whether some of its instances fail, or cool down.
+    has_unusable_instances: bool,
     /// The last epoch of the record that was applied, and the epoch of the latest override that resumed
     /// deliveries.
     epoch: u64,
@@ -115,24 +117,30 @@ pub(super) struct Target {
 
 impl Target {
     /// Starts afresh if the name now belongs to another service.
-    fn reset_if_replaced(&mut self, service: &Service, bounds: Bounds, nanos: u64) {
+    fn reset_if_replaced(
+        &mut self,
+        service: &Service,
+        context: &TargetContext<'_>,
+        nanos: impl FnOnce() -> u64,
+    ) {
         if self.registered_at != service.created_at {
-            let fresh = Self::new(service.created_at, bounds, nanos);
+            let fresh = Self::new(service, context, nanos());
             *self = Self { in_flight: self.in_flight, ..fresh };
         }
     }
 
-    fn new(registered_at: Timestamp, bounds: Bounds, nanos: u64) -> Self {
+    fn new(service: &Service, context: &TargetContext<'_>, nanos: u64) -> Self {
         let budget = RetryBudget::new(1, nanos);
         let local = LocalBreaker::default();
-        let limiter = Limiter::new(bounds);
+        let limiter = Limiter::new(context.bounds(service, service.deliverable().count()));
         let outliers = OutlierDetector::default();
         Self {
-            registered_at,
+            registered_at: service.created_at,
             local,
             outliers,
             pauses: TenantPauses::default(),
             has_multiple_instances: false,
+            has_unusable_instances: false,
             epoch: 0,
             resumed_epoch: 0,
             limiter,
@@ -156,7 +164,8 @@ impl Target {
         let may_be_full =
             details.awaits_earlier_call || (is_shared && self.handler_time.can_explain_rejection(call.took));
 
-        if details.load == LoadSignal::Rejected && may_be_full { Evidence::Ambiguous } else { call.evidence }
+        let is_503 = details.load == LoadSignal::Rejected && call.evidence != Evidence::Throttle;
+        if is_503 && may_be_full { Evidence::Ambiguous } else { call.evidence }
     }
 
     /// How long it may take until a call succeeds, on any node, if the target is healthy in spite of this
@@ -176,7 +185,7 @@ impl Target {
     fn sync(&mut self, record: Option<&Record>, service: Option<&Service>, now: Timestamp) {
         if self.local.sync(record, now) {
             self.outliers.expedite_trials(now);
-            self.limiter.restart(1);
+            self.limiter.restart();
             // The outage may have caused the failures of the paused tenants.
             self.pauses = TenantPauses::default();
         }
@@ -442,13 +451,15 @@ pub(super) struct TargetContext<'a> {
 }
 
 impl TargetContext<'_> {
-    fn bounds(&self, service: &Service) -> Bounds {
+    fn bounds(&self, service: &Service, usable_instances: usize) -> Bounds {
         // A queue of the hub's own making must not open the breaker by `slow_ms` either.
         let timeout_ms = service.delivery.timeout_ms.min(self.config.slow_ms.unwrap_or(u32::MAX));
         Bounds {
+            floor: service.delivery.min_concurrency.unwrap_or(1),
             ceiling: service.delivery.max_concurrency,
             timeout: Duration::from_millis(timeout_ms.into()),
             nodes: self.nodes,
+            instances: u16::try_from(usable_instances).unwrap_or(u16::MAX),
         }
     }
 }
@@ -485,13 +496,15 @@ impl Shared {
         let state = self.registry.borrow();
         let mut table = self.table.lock();
         let context = self.context(&state, &service.name);
-        let bounds = context.bounds(service);
 
         let target = table.targets.entry(service.name.clone());
-        let target = target.or_insert_with(|| Target::new(service.created_at, bounds, self.nanos()));
-        target.reset_if_replaced(service, bounds, self.nanos());
-        target.limiter.sync(bounds, context.now);
+        let target = target.or_insert_with(|| Target::new(service, &context, self.nanos()));
+        target.reset_if_replaced(service, &context, || self.nanos());
         target.sync(context.record, Some(service), context.now);
+
+        let usable_instances = target.outliers.usable(service, context.now);
+        target.has_unusable_instances = usable_instances < service.deliverable().count();
+        target.limiter.sync(context.bounds(service, usable_instances), context.now);
         inspect(self, target, &context)
     }
 
@@ -518,7 +531,11 @@ impl Shared {
         ConcurrencyLimit {
             gate,
             max,
-            is_ramping_up: target.limiter.is_ramping_up(),
+            bottleneck: match target.limiter.bottleneck() {
+                // The remedy is to bring the others back.
+                Bottleneck::Capacity if target.has_unusable_instances => Bottleneck::Instances,
+                other => other,
+            },
             is_silent: missing_timeouts.is_some(),
             has_paused_tenants: !target.pauses.paused().is_empty(),
             stall_after,
@@ -533,15 +550,15 @@ impl Shared {
         instance_call: Option<&InstanceCall>,
         call: &CallSample,
         details: CallDetails<'_>,
-    ) -> Option<Timestamp> {
+    ) -> CallEnd {
         let state = self.registry.borrow();
         let context = self.context(&state, service);
         let registered = state.services.get(service).map(|service| &**service);
         let mut table = self.table.lock();
-        let target = table.targets.get_mut(service)?;
+        let Some(target) = table.targets.get_mut(service) else { return CallEnd::default() };
         if target.registered_at != in_flight.registered_at {
             target.in_flight = target.in_flight.saturating_sub(1);
-            return None;
+            return CallEnd::default();
         }
         target.sync(context.record, registered, context.now);
 
@@ -557,8 +574,11 @@ impl Shared {
         let DeliveryEffects { has_healthy_instance, load_signal, transition } =
             finish_at_instance(target, registered.zip(instance_call), call, details, &context);
         target.in_flight = target.in_flight.saturating_sub(1);
+        let mut is_stray_rejection = false;
         if let Some(ticket) = in_flight.limiter_ticket {
             target.limiter.finish(ticket, load_signal, context.now);
+            is_stray_rejection =
+                load_signal == LoadSignal::Rejected && target.limiter.is_stray_rejection(ticket);
         }
         if let LoadSignal::Completed(took) = details.load {
             target.handler_time.record(took);
@@ -609,7 +629,7 @@ impl Shared {
         if permit != CallPermit::Normal || finished.verdict_change == Some(false) {
             self.unblocked.notify_one();
         }
-        others_first
+        CallEnd { others_first, is_stray_rejection }
     }
 
     pub(super) fn release(
@@ -668,8 +688,7 @@ impl Shared {
             let record = state.breakers.get(service).map(|record| &**record);
             let registered = state.services.get(service).map(|service| &**service);
             if let Some(service) = registered {
-                let bounds = self.context(state, &service.name).bounds(service);
-                target.reset_if_replaced(service, bounds, self.nanos());
+                target.reset_if_replaced(service, &self.context(state, &service.name), || self.nanos());
             }
             target.sync(record, registered, now);
             if record.is_none() && target.local.unhealthy().is_none() {

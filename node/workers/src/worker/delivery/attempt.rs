@@ -32,7 +32,7 @@ use super::gone::{GoneReporter, GoneScope};
 use super::metrics::Metrics;
 use super::shared::{InstanceGuard, Shared, SlotGuard};
 use super::slots::ResponseSummary;
-use crate::worker::breaker::{CallDetails, CallGuard, EarlierAttempts};
+use crate::worker::breaker::{CallDetails, CallEnd, CallGuard, EarlierAttempts};
 use crate::worker::dead_letter_log::DeadLetterEvent;
 
 /// After a fault of the hub itself (name server down, address not allowed, out of file handles), this node
@@ -484,7 +484,12 @@ impl AttemptRunner {
             is_counted.then(|| tenant_call(claimed, &prepared, &target_response, &classified)).flatten();
         let details =
             CallDetails { at_instance: evidence(classified.at_instance), load, awaits_earlier_call, tenant };
-        let after_others = guard.and_then(|guard| guard.finish_with(&call, details));
+        let CallEnd { others_first, is_stray_rejection } =
+            guard.map(|guard| guard.finish_with(&call, details)).unwrap_or_default();
+        // A stray 429 that names no time is no reason to stop the other messages.
+        if is_stray_rejection {
+            classified.cooldown = None;
+        }
         if !is_test {
             self.apply_cooldown(&prepared, &classified, now);
         }
@@ -530,7 +535,7 @@ impl AttemptRunner {
                     now.plus(policy.backoff(claimed.retry_count, None, random_below))
                 };
 
-                let at = after_others.map_or(at, |after_others| at.max(after_others));
+                let at = others_first.map_or(at, |others_first| at.max(others_first));
                 let at =
                     self.retry_time(claimed, &prepared.service, &classified, at, honours_retry_after, now);
                 SettleOutcome::RetryAt { at, counted }

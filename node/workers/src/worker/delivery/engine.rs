@@ -14,6 +14,7 @@ use hub_core::delivery::Admission;
 use hub_core::fairness::TenantKey;
 use hub_core::id::ServiceName;
 use hub_core::limit::{DemandResult, LimitRequest};
+use hub_core::outlier::{Cooldown, CooldownCause};
 use hub_core::port::{CacheError, Claimed, DeliveryQueue, FreeSlots, QueueSignal, SharedCache, StoreError};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
@@ -46,8 +47,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 const MIN_SLEEP: Duration = Duration::from_millis(1);
 /// The trials of paused tenants may hang, so they get one in this many of a target's slots.
 const SLOTS_PER_TRIAL: u16 = 10;
-/// Maximum number of messages in one claim.
-const MAX_CLAIM_SIZE: u32 = 1_000;
+/// Maximum number of messages in one claim. Sends wait while it is applied, and again behind the tasks of its
+/// attempts, which all start at once.
+const MAX_CLAIM_SIZE: u32 = 256;
 /// The bounds of the bytes in one claim. All targets share it, so large messages must not make it slow.
 const MAX_CLAIM_BYTES: u64 = 4 << 20;
 const MIN_CLAIM_BYTES: u64 = 64 << 10;
@@ -496,6 +498,9 @@ impl Engine {
             match self.shared.may_call(&service) {
                 Admission::Allowed => {}
                 Admission::ThrottledUntil(until) => {
+                    let is_requested = |cooldown: &Cooldown| cooldown.cause == CooldownCause::Throttled;
+                    let requested = self.shared.breakers.cooldown(&service).filter(is_requested);
+                    self.sampler.note(&target, requested.map(|_| Bottleneck::RetryAfter));
                     retry_at = earlier(retry_at, until);
                     continue;
                 }
@@ -514,8 +519,11 @@ impl Engine {
             let mut table = self.shared.table.lock();
             let instant = self.shared.clock.instant();
             let allowance = Allowance::for_service(&mut table, &service, permit, limit, instant);
-            let is_at_limit = permit == CallPermit::Normal && allowance.count() <= remaining;
-            let mut bottleneck = is_at_limit.then(|| table.bottleneck(&service, limit, instant));
+            let mut bottleneck = if permit == CallPermit::Normal {
+                (allowance.count() <= remaining).then(|| table.bottleneck(&service, limit, instant))
+            } else {
+                Some(Bottleneck::Breaker)
+            };
             let free = allowance.count().min(remaining);
             if free == 0 {
                 self.sampler.note(&target, bottleneck);

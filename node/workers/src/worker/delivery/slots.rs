@@ -172,10 +172,8 @@ impl SlotTable {
             Bottleneck::Slots
         } else if limit >= service.delivery.max_concurrency {
             Bottleneck::MaxConcurrency
-        } else if adaptive.is_ramping_up {
-            Bottleneck::SlowStart
         } else {
-            Bottleneck::Capacity
+            adaptive.bottleneck
         }
     }
 

@@ -1,12 +1,15 @@
 //! Services that take time: the adaptive limit together with the breaker, the limit on bytes, and which limit
 //! is reported.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use hub_core::concurrency::Bottleneck;
-use hub_core::delivery::RetryPolicy;
+use hub_core::delivery::{RetryPolicy, Settlement};
 use hub_core::port::BreakerView;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
+use super::queue::Row;
 use super::target::{Action, Target};
 use super::*;
 
@@ -191,4 +194,73 @@ async fn the_limit_that_keeps_messages_waiting_is_reported() {
 
     harness.change("shop", |shop| shop.paused = true);
     assert_eq!(after(3).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stray_429s_without_retry_after_neither_pause_the_service_nor_lower_its_limit() {
+    let slow = work(UNLIMITED, SECOND / 5);
+    let target =
+        Target::start(move |number| if number % 100 == 7 { Action::Status(429) } else { slow.clone() }).await;
+    let harness = Harness::with_shop(&target).await;
+
+    harness.burst(2_000);
+
+    harness.deliver_within(6).await;
+    assert!(target.requests().len() >= 2_020);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_that_responds_only_with_429_is_paused_and_that_is_reported() {
+    let target = always(Action::Status(429)).await;
+    let harness = Harness::with_shop(&target).await;
+
+    harness.burst(1_000);
+
+    sleep(SECOND * 11 / 2).await;
+    assert!(target.requests().len() < 30, "{} calls", target.requests().len());
+    assert_eq!(harness.bottleneck(), Some(Bottleneck::RetryAfter));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minimum_concurrency_begins_at_once_but_yields_to_retry_after() {
+    let slow = work(UNLIMITED, 2 * SECOND);
+    let pause = Action::With(429, "retry-after", "30".to_owned());
+    let target = Target::start(move |number| if number == 199 { pause.clone() } else { slow.clone() }).await;
+    let harness = Harness::with_shop(&target).await;
+    harness.change("shop", |shop| shop.delivery.min_concurrency = Some(200));
+
+    harness.burst(1_000);
+
+    sleep(SECOND).await;
+    assert_eq!(target.requests().len(), 200);
+    sleep(20 * SECOND).await;
+    assert_eq!(target.requests().len(), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_survivor_of_five_instances_gets_only_its_share_of_the_limit() {
+    let survivor = always(work(8, 3 * SECOND)).await;
+    let are_dead = Arc::new(AtomicBool::new(false));
+    let mut others = Vec::new();
+    for _ in 0..4 {
+        let (are_dead, alive) = (Arc::clone(&are_dead), work(8, 3 * SECOND));
+        let respond =
+            move |_| if are_dead.load(Ordering::SeqCst) { Action::Status(502) } else { alive.clone() };
+        others.push(Target::start(respond).await);
+    }
+    let urls: Vec<_> = others.iter().chain([&survivor]).map(|target| target.url.as_str()).collect();
+    let harness = Harness::with_shop(&survivor).await;
+    harness.change("shop", |shop| shop.instances = service("shop", &urls).instances);
+    harness.burst(2_000);
+    sleep(60 * SECOND).await;
+    assert!(harness.metric("hub_service_concurrency_limit") >= 30.0);
+
+    are_dead.store(true, Ordering::SeqCst);
+    let before = survivor.requests().len();
+    sleep(60 * SECOND).await;
+
+    let has_timed_out = |row: &&Row| row.ends.iter().any(Settlement::is_unanswered);
+    assert_eq!(harness.queue.rows().iter().filter(has_timed_out).count(), 0);
+    assert!(survivor.requests().len() - before >= 120 && !harness.would_open_breaker());
+    assert_eq!(harness.bottleneck(), Some(Bottleneck::Instances));
 }
