@@ -288,3 +288,14 @@ async fn a_manifest_can_repeat_an_operators_maximum_that_is_below_the_minimum() 
 
     assert_eq!(applied["service"]["delivery"]["max_concurrency"], 2);
 }
+
+#[tokio::test]
+async fn an_operator_can_lower_the_maximum_below_their_own_minimum_and_is_warned() {
+    let harness = with_stock(json!({})).await;
+    patch(&harness, json!({"delivery": {"min_concurrency": 100}})).await.expect(200);
+
+    let patched = patch(&harness, json!({"delivery": {"max_concurrency": 2}})).await.expect(200).json();
+
+    let warning = patched["warnings"][0].as_str().unwrap();
+    assert!(warning.starts_with("`delivery.min_concurrency` applies only up to 2,"), "{warning}");
+}

@@ -136,7 +136,7 @@ impl State {
 
         let registration = update.registration(&owned);
         self.check_resolved(&registration, &owned, update.owner)?;
-        if let Some(error) = floor_above_ceiling(&registration, &owned, update.owner) {
+        if let Some(error) = floor_above_ceiling(&registration, &owned, update) {
             return Err(vec![name_other_owner(error, &owned, update.owner)]);
         }
         if owned.overridden(update.owner).next().is_some() {
@@ -167,13 +167,16 @@ impl State {
     }
 }
 
-/// Only the author of the minimum is refused, and only for a maximum that it could change. Otherwise the
-/// maximum applies: an operator who lowers it must not make the next start of a worker fail.
+/// Only an update that sets the minimum is refused, and only for a maximum that its author could change.
+/// Otherwise the maximum applies: an operator must always be able to lower it, and that must not make the
+/// next start of a worker fail.
 fn floor_above_ceiling(
     registration: &Registration,
     owned: &OwnedSettings,
-    author: SettingOwner,
+    update: &ServiceUpdate,
 ) -> Option<FieldError> {
+    update.given().filter(|given| given.has(Setting::MinConcurrency))?;
+    let author = update.owner;
     let ceiling = registration.delivery.max_concurrency;
     registration.delivery.min_concurrency.filter(|floor| *floor > ceiling)?;
 
