@@ -4,14 +4,14 @@ use crate::time::Timestamp;
 
 /// Where a call stood among the others when it began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Position {
+pub(super) struct CallSequence {
     /// Its sequence number, from 1.
     sequence: u64,
 }
 
 /// Counts the calls of one node to one service.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Calls {
+pub(super) struct InFlightCalls {
     begun: u64,
     ended: u64,
     /// The sequence number of the newest call that has completed.
@@ -19,10 +19,10 @@ pub(super) struct Calls {
     last_completed_at: Option<Timestamp>,
 }
 
-impl Calls {
-    pub(super) const fn begin(&mut self) -> Position {
+impl InFlightCalls {
+    pub(super) const fn begin(&mut self) -> CallSequence {
         self.begun += 1;
-        Position { sequence: self.begun }
+        CallSequence { sequence: self.begun }
     }
 
     pub(super) const fn end(&mut self) {
@@ -30,7 +30,7 @@ impl Calls {
     }
 
     /// Records that a call which has ended was handled.
-    pub(super) fn complete(&mut self, call: Position, now: Timestamp) {
+    pub(super) fn complete(&mut self, call: CallSequence, now: Timestamp) {
         self.newest_completed = self.newest_completed.max(call.sequence);
         self.last_completed_at = Some(now);
     }
@@ -40,12 +40,12 @@ impl Calls {
     }
 
     /// At least this many calls that began before `call`, which has ended, are still in flight.
-    pub(super) fn overtaken_by(&self, call: Position) -> u16 {
+    pub(super) fn overtaken_by(&self, call: CallSequence) -> u16 {
         u16::try_from(call.sequence.saturating_sub(self.ended)).unwrap_or(u16::MAX)
     }
 
     /// Whether a call that began later has completed.
-    pub(super) const fn is_overtaken(&self, call: Position) -> bool {
+    pub(super) const fn is_overtaken(&self, call: CallSequence) -> bool {
         call.sequence < self.newest_completed
     }
 

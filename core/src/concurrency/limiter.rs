@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::baseline::{Baseline, NOISE, Queue};
-use super::calls::{Calls, Position};
-use super::phase::{Drain, Phase, Restart, Trigger};
-use super::rise::Rise;
+use super::calls::{CallSequence, InFlightCalls};
+use super::phase::{Drain, DrainTrigger, Phase, Restart};
+use super::rise::LinearRamp;
 use super::round::{Measurement, Round};
-use super::throttles::Throttles;
+use super::throttles::ThrottleDetector;
 use super::{Bottleneck, Bounds, LoadSignal};
 use crate::time::Timestamp;
 
@@ -55,7 +55,7 @@ const RAMP_TIME: Duration = Duration::from_secs(10);
 #[must_use = "a round waits for its calls"]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
-    position: Position,
+    position: CallSequence,
     round: u64,
     load: u16,
     is_sampled: bool,
@@ -79,10 +79,10 @@ pub struct Limiter {
     /// The limit before instances were lost. Their return raises it no further than this.
     limit_before_loss: f64,
     /// A rise of the limit within a round.
-    rise: Option<Rise>,
+    rise: Option<LinearRamp>,
 
-    calls: Calls,
-    throttles: Throttles,
+    calls: InFlightCalls,
+    throttles: ThrottleDetector,
     round: Round,
     /// The round that rejections have ended. Its other rejections lower the limit further.
     rejected_round: Option<u64>,
@@ -109,8 +109,8 @@ impl Limiter {
             needed_at: None,
             limit_before_loss: 0.0,
             rise: None,
-            calls: Calls::default(),
-            throttles: Throttles::default(),
+            calls: InFlightCalls::default(),
+            throttles: ThrottleDetector::default(),
             round: Round::default(),
             rejected_round: None,
             last: None,
@@ -181,7 +181,7 @@ impl Limiter {
             && last.load >= BACKLOG_LOAD * self.limit.floor()
             && unused_for.as_secs_f64() <= BACKLOG_LATENCIES * last.latency
         {
-            self.begin_drain(last, Trigger::Clock);
+            self.begin_drain(last, DrainTrigger::Clock);
         }
     }
 
@@ -244,11 +244,12 @@ impl Limiter {
         let concurrent = self.calls.overtaken_by(ticket.position).saturating_add(1).min(ticket.load);
         self.round.concurrent = self.round.concurrent.max(concurrent);
 
-        if let Some(gain) = Rise::gain(took, peak, self.bounds.timeout).filter(|_| self.is_ramping_up()) {
+        if let Some(gain) = LinearRamp::gain(took, peak, self.bounds.timeout).filter(|_| self.is_ramping_up())
+        {
             let highest = if let Phase::Recovery { target } = self.phase { target } else { f64::INFINITY };
             let to = (f64::from(concurrent) * gain).min(highest);
             if to > self.rise.map_or(self.limit, |rise| rise.to) {
-                self.rise = Some(Rise { from: self.limit, to, since: now });
+                self.rise = Some(LinearRamp { from: self.limit, to, since: now });
             }
         }
     }
@@ -383,7 +384,7 @@ impl Limiter {
         self.rise = None;
         self.max_growth = 1.0;
         self.limit_before_loss = 0.0;
-        self.throttles = Throttles::default();
+        self.throttles = ThrottleDetector::default();
         self.begin_round(limit);
     }
 
@@ -475,9 +476,9 @@ impl Limiter {
             // Either the service has too many calls, or its handlers have become slower. Only a drain tells
             // which.
             Queue::Full | Queue::Excessive if self.phase.is_slow_start() => {
-                self.begin_drain(measured, Trigger::EndOfSlowStart);
+                self.begin_drain(measured, DrainTrigger::EndOfSlowStart);
             }
-            Queue::Excessive => self.begin_drain(measured, Trigger::SharpRise),
+            Queue::Excessive => self.begin_drain(measured, DrainTrigger::SharpRise),
             Queue::Full => self.begin_round(self.limit),
         }
     }
@@ -515,7 +516,7 @@ impl Limiter {
         self.max_growth = self.max_growth.min(self.bounds.queue_ratio() / 2.0);
     }
 
-    fn begin_drain(&mut self, before: Measurement, trigger: Trigger) {
+    fn begin_drain(&mut self, before: Measurement, trigger: DrainTrigger) {
         self.phase = Phase::Drain(Drain { before, throughput: before.throughput(), trigger });
         self.begin_round(before.load * DRAIN_GAIN);
     }
@@ -531,22 +532,22 @@ impl Limiter {
 
         // Other nodes may have ended their drains a round earlier.
         let drained = measured.upper_mean().min(previous.upper_mean());
-        self.baseline.record_drain(drained, measured.count, drain.trigger == Trigger::Clock);
+        self.baseline.record_drain(drained, measured.count, drain.trigger == DrainTrigger::Clock);
 
         // If the latency has not fallen at all, the handlers have become slower, and need more calls for the
         // same throughput. But one of several nodes may have too small a share to see a fall.
         let has_fallen = if !is_above_floor {
             true
-        } else if drain.trigger == Trigger::EndOfSlowStart && measured.count <= SMALL_SAMPLE {
+        } else if drain.trigger == DrainTrigger::EndOfSlowStart && measured.count <= SMALL_SAMPLE {
             // Chance has probably begun this drain, unless the fall is beyond doubt.
             measured.is_clearly_below(drain.before, self.variation)
         } else {
             measured.lower_mean() <= NO_QUEUE * drain.before.latency
         };
         let may_start_again = match drain.trigger {
-            Trigger::EndOfSlowStart => true,
-            Trigger::SharpRise => self.bounds.nodes <= 1,
-            Trigger::Clock => false,
+            DrainTrigger::EndOfSlowStart => true,
+            DrainTrigger::SharpRise => self.bounds.nodes <= 1,
+            DrainTrigger::Clock => false,
         };
         if !has_fallen && may_start_again {
             self.phase = Phase::SlowStart;

@@ -30,12 +30,12 @@ pub(super) struct Drain {
     pub(super) before: Measurement,
     /// The highest throughput since then.
     pub(super) throughput: f64,
-    pub(super) trigger: Trigger,
+    pub(super) trigger: DrainTrigger,
 }
 
 /// What has begun a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trigger {
+pub(super) enum DrainTrigger {
     EndOfSlowStart,
     SharpRise,
     Clock,

@@ -18,13 +18,13 @@ const RISE_TIME: Duration = Duration::from_secs(2);
 
 /// A linear rise of the limit.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rise {
+pub(super) struct LinearRamp {
     pub(super) from: f64,
     pub(super) to: f64,
     pub(super) since: Timestamp,
 }
 
-impl Rise {
+impl LinearRamp {
     /// How many calls the service may get for each that it was working on when one completed that `took` this
     /// long. `None` if that call is no reason for a rise. `peak` is the highest recent latency.
     pub(super) fn gain(took: Duration, peak: Duration, timeout: Duration) -> Option<f64> {

@@ -24,18 +24,18 @@ const LATENCY_EXPONENT: f64 = 0.25;
 const CONCURRENT_PART: f64 = 0.8;
 
 /// More calls of a round than these are not stray.
-const STRAY_REJECTIONS: Stray = Stray { calls: 2, one_in: 8 };
-const STRAY_FAILURES: Stray = Stray { calls: 2, one_in: 2 };
-const STRAY_TIMEOUTS: Stray = Stray { calls: 1, one_in: 10 };
+const STRAY_REJECTIONS: ErrorThreshold = ErrorThreshold { calls: 2, one_in: 8 };
+const STRAY_FAILURES: ErrorThreshold = ErrorThreshold { calls: 2, one_in: 2 };
+const STRAY_TIMEOUTS: ErrorThreshold = ErrorThreshold { calls: 1, one_in: 10 };
 
 /// A few `calls`, and beyond them one in so many.
 #[derive(Clone, Copy)]
-struct Stray {
+struct ErrorThreshold {
     calls: u32,
     one_in: u32,
 }
 
-impl Stray {
+impl ErrorThreshold {
     const fn is_exceeded(self, count: u32, of: u32) -> bool {
         count > self.calls + of / self.one_in
     }

@@ -9,14 +9,14 @@ use std::time::Duration;
 use crate::time::Timestamp;
 
 /// Each throttled call pauses the service, so the limit does not grow for this long after one.
-const HOLD: Duration = Duration::from_secs(30);
+const THROTTLE_HOLD: Duration = Duration::from_secs(30);
 /// Throttled calls are stray once this many have come at a lower load than the one before, for each node:
 /// the calls of the others, too, cause a few of those.
 const STRAY_AFTER: u32 = 3;
 
 /// What the throttled calls of one service have shown.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Throttles {
+pub(super) struct ThrottleDetector {
     hold_until: Option<Timestamp>,
     /// The load of the last one.
     last_load: u16,
@@ -25,13 +25,13 @@ pub(super) struct Throttles {
     are_stray: bool,
 }
 
-impl Throttles {
+impl ThrottleDetector {
     /// Records a throttled call that began at this load.
     pub(super) fn record(&mut self, load: u16, nodes: u16, now: Timestamp) {
         self.unavoided = self.unavoided.saturating_add(u32::from(load < self.last_load));
         self.are_stray = self.unavoided >= STRAY_AFTER * u32::from(nodes.max(1));
         self.last_load = load;
-        self.hold_until = Some(now.plus(HOLD));
+        self.hold_until = Some(now.plus(THROTTLE_HOLD));
     }
 
     /// Records that so many calls were refused that the load must be the cause.
