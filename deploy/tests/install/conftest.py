@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from support import NOTICES, ROOT, run
+from support import NO_DISK_PERCENTAGE, NOTICES, ROOT, run
 
 
 @pytest.fixture(scope="session")
@@ -28,10 +28,17 @@ def notices() -> str:
 
 
 @pytest.fixture(scope="session")
-def base() -> str:
-    """The image that stands for `debian:trixie-slim` where no registry is reached."""
+def base() -> Iterator[str]:
+    """Stands for `debian:trixie-slim` where no registry is reached; removed at the end.
+
+    Each node in a container inherits its environment, whether Docker, Compose or the chart starts it.
+    """
     run(ROOT / "deploy/servers", "base")
-    return "message-hub/trixie"
+    name = f"message-hub-test-base:{uuid.uuid4().hex[:12]}"
+    variables = "".join(f"ENV {key}={value}\n" for key, value in NO_DISK_PERCENTAGE.items())
+    run("docker", "build", "-q", "-t", name, "-", text=f"FROM message-hub/trixie\n{variables}")
+    yield name
+    run("docker", "rmi", name)
 
 
 @pytest.fixture(scope="session")

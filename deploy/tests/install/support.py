@@ -22,6 +22,8 @@ CHART = ROOT / "deploy/helm/message-hub"
 NOTICES = "THIRD-PARTY-NOTICES.txt"
 KEY = "a secret key that is long enough for a test"
 SCOPES = "cluster:admin,services:register,services:read,messages:send,messages:read"
+# By default, a node needs 5 % of its disk to be free. The disk of a build machine is large, and often fuller.
+NO_DISK_PERCENTAGE = {"MESSAGE_HUB_MESSAGES__MIN_FREE_PERCENT": "0"}
 # What a container gets that may do nothing but run the program.
 CONFINED = ("--read-only", "--cap-drop", "ALL", "--security-opt", "no-new-privileges")
 

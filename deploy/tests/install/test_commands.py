@@ -14,7 +14,7 @@ from threading import Thread
 
 import pytest
 
-from support import ROOT, await_true, run
+from support import NO_DISK_PERCENTAGE, ROOT, await_true, run
 
 # Their commands need servers, tools or time that other tests give them.
 ELSEWHERE = {
@@ -107,6 +107,7 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, str]]:
                 "MESSAGE_HUB_URL": "http://127.0.0.1:8200",
                 "SECRET_KEY": (folder / "data/secret.key").read_text().strip(),
                 "FOLDER": str(folder / "data"),
+                **NO_DISK_PERCENTAGE,
             }
         finally:
             dev.terminate()
