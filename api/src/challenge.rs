@@ -13,7 +13,9 @@ pub(crate) fn challenge(code: Code, detail: &str, scope: Option<Scope>) -> Optio
         code::NO_TOKEN => {}
         code::BAD_TOKEN | code::EXPIRED_TOKEN | code::REVOKED_TOKEN => {
             text.push_str(", error=\"invalid_token\"");
-            if detail.bytes().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\')) {
+            // The RFC allows no double quotes there.
+            let detail = detail.replace('"', "'");
+            if detail.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'\\') {
                 text.push_str(&format!(", error_description=\"{detail}\""));
             }
         }

@@ -13,7 +13,7 @@ use url::Url;
 
 use super::arg_parsers::{self, Addresses};
 use super::context_file::{Context, Contexts};
-use super::{Failure, Output, completers, dev_discovery, output, time_args};
+use super::{Failure, Output, completers, dev_discovery, login, output, time_args};
 
 /// The node that is called if you name none, and no `dev` runs.
 const DEFAULT_URL: &str = "http://127.0.0.1:8200";
@@ -146,6 +146,7 @@ impl ClientArgs {
             timeout: self.timeout,
             authorities: read_ca_file(ca_file.as_deref())?,
         };
+        let has_token = options.token.is_some();
         let mut client = options.build().map_err(|error| match (&ca_file, error) {
             (Some(path), Error::Tls(error)) => {
                 Failure::Usage(format!("--ca-file {}: {error}", path.display()))
@@ -155,7 +156,9 @@ impl ClientArgs {
         if let Some(path) = token_file {
             client = client.with_token_file(path);
         } else if uses_dev {
-            client = client.with_token_lookup(dev_discovery::token_for);
+            client = client.with_token_lookup(dev_or_login_token);
+        } else if !has_token {
+            client = client.with_token_lookup(login::token_for);
         }
         Ok(client.telling(output::note))
     }
@@ -240,18 +243,38 @@ impl ClientArgs {
         Output::new(self.output.output)
     }
 
+    /// Whether a flag, a variable or a context gives a token, which comes before that of `login`.
+    pub(crate) fn has_own_token(&self) -> Result<bool, Failure> {
+        let context = self.context()?;
+        Ok(self.token_file_with(context.as_ref())?.is_some()
+            || self.resolve_token(context.as_ref())?.is_some())
+    }
+
     /// The token, if there is one.
     pub(crate) async fn token(&self) -> Result<Option<SecretString>, Failure> {
         let context = self.context()?;
-        if self.uses_dev(context.as_ref())? {
-            return dev_discovery::token().map_err(Failure::failed);
-        }
+        let given = if self.uses_dev(context.as_ref())? {
+            dev_discovery::token().map_err(Failure::failed)?
+        } else if let Some(path) = self.token_file_with(context.as_ref())? {
+            Some(read_token_file(&path).await?)
+        } else {
+            self.resolve_token(context.as_ref())?
+        };
 
-        match self.token_file_with(context.as_ref())? {
-            Some(path) => Ok(Some(read_token_file(&path).await?)),
-            None => self.resolve_token(context.as_ref()),
+        match given {
+            Some(token) => Ok(Some(token)),
+            None => {
+                let client = self.client()?;
+                let stored = client.urls().iter().find_map(|url| login::token_for(url).transpose());
+                stored.transpose().map_err(Failure::failed)
+            }
         }
     }
+}
+
+/// The token for a node at the default address, which is usually that of `dev`.
+fn dev_or_login_token(node: &Url) -> std::io::Result<Option<SecretString>> {
+    dev_discovery::token_for(node)?.map_or_else(|| login::token_for(node), |token| Ok(Some(token)))
 }
 
 /// The content of a file with certificate authorities.

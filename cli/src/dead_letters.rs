@@ -77,7 +77,8 @@ struct Selection {
     /// Only dead letters with exactly this error; `none` for those without one.
     #[arg(long, group = "filter", value_name = "TEXT", allow_hyphen_values = true)]
     exact_error: Option<String>,
-    /// Only dead letters for which the target gave exactly this reason; `none` for those without one.
+    /// Only dead letters for which the target gave this reason, or one of the pattern that `groups` shows;
+    /// `none` for those without one.
     #[arg(long, group = "filter", value_name = "TEXT", allow_hyphen_values = true)]
     target_reason: Option<String>,
     /// Only those that were given up for this reason: gone, rejected, exhausted, too_old, no_target,

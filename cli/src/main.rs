@@ -33,6 +33,7 @@ mod doctor;
 mod exit;
 mod explain;
 mod health;
+mod login;
 mod manifest;
 mod messages;
 mod migrate;
@@ -141,6 +142,10 @@ enum Command {
     Certs(certs::Args),
     /// Create an access token.
     Token(token::Args),
+    /// Sign in with the hub's single sign-on, and keep the token for later commands.
+    Login(login::LoginArgs),
+    /// Forget the token that `login` has kept.
+    Logout(login::LogoutArgs),
     /// Show who your token is, what it may do, and why.
     Whoami(whoami::Args),
     /// Revoke tokens.
@@ -199,6 +204,8 @@ fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Serve(args) => serve::run(*args),
         Command::Dev(args) => block_on(dev::run(args)),
+        Command::Login(args) => block_on(login::login(args)),
+        Command::Logout(args) => login::logout(&args),
         Command::Whoami(args) => block_on(whoami::run(args)),
         Command::Overview(args) => block_on(overview::run(args)),
         Command::Messages(args) => block_on(messages::run(args)),

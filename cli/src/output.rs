@@ -14,7 +14,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::args::Format;
-use super::{Exit, Failure, dev_discovery};
+use super::{Exit, Failure, dev_discovery, login};
 
 /// A column of a table, or a line of one item: its title and the JSON pointer to its value.
 pub(crate) type Column = (&'static str, &'static str);
@@ -284,6 +284,10 @@ fn print_with_remedy(failure: &Failure, given: Option<&str>) {
                 dev_discovery::stale_file_remedy().filter(|_| lacks_hub_or_token(error))
             {
                 note(&format!("cure: {remedy}"));
+            } else if let Some(remedy) =
+                login::remedy().filter(|_| error.problem().is_some_and(|problem| problem.status == 401))
+            {
+                note(&format!("cure: {remedy}"));
             } else if let Some(remedy) = given.or_else(|| remedy(failure, error, &message)) {
                 note(&format!("cure: {remedy}"));
             }
@@ -309,7 +313,9 @@ fn remedy(failure: &Failure, error: &Error, message: &str) -> Option<&'static st
     } else if message.contains("InvalidContentType") {
         Some("begin the URL with http://, since this port does not speak HTTPS")
     } else if error.problem().is_some_and(|problem| problem.code == code::NO_TOKEN.to_string()) {
-        Some("use --token, or set MESSAGE_HUB_TOKEN, which --context ignores; `message-hub token` makes one")
+        Some(
+            "use --token, or set MESSAGE_HUB_TOKEN, which --context ignores; `message-hub token` makes one. With single sign-on, run `message-hub login`",
+        )
     } else if error.problem().is_some_and(|problem| problem.code == code::NO_SERVICE.to_string()) {
         Some("correct the name; `message-hub services list` shows all")
     } else if is_foreign_response(error) {

@@ -60,7 +60,8 @@ struct RevocationArgs {
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct TokenSelection {
-    /// The tokens of this service, or with this `sub`. For one of auth.issuers, write ISSUER#SUB.
+    /// The tokens of this service, or with this `sub`. For one of auth.issuers, write the person's address,
+    /// or ISSUER#SUB.
     #[arg(long, value_name = "NAME")]
     subject: Option<String>,
     /// The token with this `jti`.
@@ -107,7 +108,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             }
             let input = tokens.input()?;
             let call = Call::post(path).json(json!(input).to_string()).reason(reason);
-            output.item(&client.send(call).await?.body, FIELDS)
+            let body = client.send(call).await?.body;
+            output.item(&body, FIELDS)?;
+
+            for warning in output::parse(&body)?["warnings"].as_array().into_iter().flatten() {
+                output::note(&format!("warning: {}", warning.as_str().unwrap_or_default()));
+            }
+            Ok(())
         }
         Command::List(page) => {
             page.push(&mut path);

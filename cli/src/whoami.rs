@@ -2,6 +2,7 @@
 
 use message_hub_client::Call;
 use secrecy::ExposeSecret as _;
+use serde_json::Value;
 
 use super::args::ClientArgs;
 use super::output::{self, Column};
@@ -49,10 +50,20 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let session = output::parse(&body)?;
     output::print_item(&session, FIELDS)?;
     if session.get("grants").is_some() {
-        return output::print_list(&session, "/grants", GRANTS);
+        output::print_list(&session, "/grants", GRANTS)?;
+    }
+    if let Some(claims) = session["claims"].as_object() {
+        let text = |value: &Value| {
+            output::one_line(&value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+        };
+        let rows = claims.iter().map(|(name, value)| vec![output::one_line(name), text(value)]);
+        output::nested_table(["CLAIM", "VALUE"], rows.collect())?;
     }
 
-    if session.get("identity").is_some() {
+    if let Some(reason) = session["no_grant_reason"].as_str() {
+        output::note(reason);
+    } else if session.get("identity").is_some() && session.get("grants").is_none() {
+        // A node of version 0.5 gives no reason.
         output::note("no entry of auth.grants names this subject or one of its groups, so it may do nothing");
     } else if session["needs_token"] == false {
         output::note("this hub needs no token");
@@ -62,8 +73,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 
 async fn show_token(client: &ClientArgs) -> Result<(), Failure> {
     let token = client.token().await?.ok_or_else(|| {
-        let reason = dev_discovery::stale_file_remedy()
-            .unwrap_or_else(|| "none is configured, and none comes from a running `dev`".to_owned());
+        let reason = dev_discovery::stale_file_remedy().unwrap_or_else(|| {
+            "none is configured, and none comes from a running `dev` or from `login`".to_owned()
+        });
         Failure::failed(anyhow::anyhow!("there is no token: {reason}"))
     })?;
     output::print(token.expose_secret().as_bytes())

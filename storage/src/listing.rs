@@ -14,8 +14,8 @@ use uuid::Uuid;
 const MAX_BATCH_ROWS: u32 = 2_000;
 /// Maximum number of rows read for one page.
 const MAX_SCANNED_ROWS: u32 = 10_000;
-/// For more targets than this, a page scans one index of all messages.
-const MAX_TARGET_SCANS: usize = 50;
+/// For more managed services than this, a page scans one index of all messages.
+const MAX_MANAGED_SERVICES: usize = 50;
 /// Maximum difference between the time in a message's id and the time when the message was accepted.
 pub(crate) const MAX_ID_TIME_SKEW: Duration = Duration::from_secs(60);
 
@@ -39,19 +39,25 @@ pub(crate) enum IndexScan {
 
 /// The most selective indexes that together contain all matches.
 pub(crate) fn plan_scans(filter: &Filter) -> Vec<IndexScan> {
-    let managed =
-        filter.managed.as_ref().filter(|_| filter.target.is_none() && filter.correlation_id.is_none());
+    let has_service = filter.target.is_some() || filter.sender.is_some();
+    let managed = filter.managed.as_ref().filter(|_| !has_service && filter.correlation_id.is_none());
     let Some(managed) = managed else { return plan_unmanaged_scans(filter) };
-    let rest = Filter { managed: None, ..filter.clone() };
-    if managed.len() > MAX_TARGET_SCANS {
-        return plan_unmanaged_scans(&Filter { visible_to: None, ..rest });
+    let rest = Filter { managed: None, visible_to: None, ..filter.clone() };
+    if managed.len() > MAX_MANAGED_SERVICES {
+        return plan_unmanaged_scans(&rest);
     }
 
     // The messages of other teams must not use up the rows that a page may read.
-    let targets = managed.iter().map(|target| Filter { target: Some(target.clone()), ..rest.clone() });
-    let parts = targets.chain(rest.visible_to.is_some().then(|| rest.clone()));
-    let mut scans: Vec<_> = parts.flat_map(|part| plan_unmanaged_scans(&part)).collect();
-    scans.dedup();
+    let mut scans = Vec::new();
+    for service in managed.iter().chain(&filter.visible_to) {
+        let received = Filter { target: Some(service.clone()), ..rest.clone() };
+        let sent = Filter { sender: Some(service.clone()), ..rest.clone() };
+        for scan in [received, sent].iter().flat_map(plan_unmanaged_scans) {
+            if !scans.contains(&scan) {
+                scans.push(scan);
+            }
+        }
+    }
     scans
 }
 

@@ -43,6 +43,21 @@ function distance(seconds) {
   return seconds < 0 ? `${text} ago` : `in ${text}`;
 }
 
+/** Shows the times of a filter in local time, as all others. The hub gets them with their zone. */
+function localizeTimeFields() {
+  for (const field of document.querySelectorAll("input[data-utc]")) {
+    if (!(field instanceof HTMLInputElement)) continue;
+    field.closest("label")?.querySelector("[data-zone]")?.remove();
+    if (field.defaultValue) {
+      const at = new Date(`${field.defaultValue}Z`);
+      field.value = new Date(at.getTime() - at.getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+    }
+    field.form?.addEventListener("formdata", (event) => {
+      if (field.value) event.formData.set(field.name, new Date(field.value).toISOString());
+    });
+  }
+}
+
 /**
  * Puts the address that people use into commands: behind a proxy the node does not know it.
  * @param {ParentNode} part
@@ -242,6 +257,7 @@ document.addEventListener("keydown", (event) => {
 document.addEventListener("visibilitychange", refresh);
 document.querySelector("nav [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
 showTimes(document);
+localizeTimeFields();
 correctOrigins(document);
 fillAll(document);
 // On a narrow screen, the map begins where the trouble is.

@@ -4,6 +4,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hub_types::raw_json::parse_response;
@@ -32,6 +33,13 @@ impl Problem {
     }
 }
 
+/// For programs. People get [`problem_page`](crate::page::problem_page).
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        (self.status, [(CONTENT_TYPE, "application/problem+json")], self.body.to_string()).into_response()
+    }
+}
+
 /// A successful answer.
 pub(crate) struct ApiResponse {
     /// Its headers.
@@ -50,6 +58,7 @@ impl ApiResponse {
 }
 
 /// One call.
+#[derive(Clone)]
 pub(crate) struct ApiRequest<'a> {
     /// The method.
     pub(crate) method: Method,

@@ -1,7 +1,7 @@
 //! The cookies that the console reads and sets. The session's own is set by the API.
 
-use axum::http::header::COOKIE;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::header::{COOKIE, ORIGIN};
+use axum::http::{HeaderMap, HeaderValue, Method};
 use hub_types::browser::{self, Initiator};
 
 use crate::random::random;
@@ -30,26 +30,37 @@ impl FormKey {
         if let Some(text) = value(headers, FORM_COOKIE) {
             return Self { text: text.to_owned(), cookie: None };
         }
-        let Some(random) = random() else {
+
+        // A form from another site comes without the cookie, and a new one would break the open tabs.
+        let is_foreign_form = headers.contains_key(ORIGIN) && initiator(headers) == Initiator::CrossOrigin;
+        let Some(random) = random().filter(|_| !is_foreign_form) else {
             // No form matches an empty key, so people can read the pages, but change nothing.
             return Self { text: String::new(), cookie: None };
         };
         let text = format!("{random:032x}");
-        let cookie = format!("{FORM_COOKIE}={text}; Path=/ui; HttpOnly; SameSite=Strict");
+        let cookie = format!("{FORM_COOKIE}={text}; Path=/ui; HttpOnly; SameSite=Lax");
         Self { cookie: HeaderValue::from_str(&cookie).ok(), text }
     }
 
     /// Whether a form that was sent with these headers came from a page of the console.
     pub(crate) fn matches(headers: &HeaderMap, sent: Option<&str>) -> bool {
-        // A header that is not text still counts, and matches nothing.
-        let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
-        let initiator = Initiator::new(header("sec-fetch-site"), header("origin"), header("host"));
-
         let expected = value(headers, FORM_COOKIE);
         expected.is_some()
             && expected == sent
-            && matches!(initiator, Initiator::SameOrigin | Initiator::Unknown)
+            && matches!(initiator(headers), Initiator::SameOrigin | Initiator::Unknown)
     }
+}
+
+/// Whether the session's cookie counts for this request. Another origin may only open a page with it.
+pub(crate) fn allows_session(method: &Method, headers: &HeaderMap) -> bool {
+    let is_top_level = headers.get("sec-fetch-dest").is_some_and(|destination| destination == "document");
+    initiator(headers) != Initiator::CrossOrigin || (method == Method::GET && is_top_level)
+}
+
+fn initiator(headers: &HeaderMap) -> Initiator {
+    // A header that is not text still counts, and matches nothing.
+    let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    Initiator::new(header("sec-fetch-site"), header("origin"), header("host"))
 }
 
 #[cfg(test)]
@@ -74,6 +85,28 @@ mod tests {
         assert!(!FormKey::matches(&headers(&[("cookie", "message-hub-form=")]), Some("")));
         let foreign = headers(&[("cookie", &pair), ("sec-fetch-site", "same-site")]);
         assert!(!FormKey::matches(&foreign, Some(&key.text)));
+    }
+
+    #[test]
+    fn another_site_uses_the_session_only_to_open_a_page() {
+        let allows = |method, destination| {
+            allows_session(
+                &method,
+                &headers(&[("sec-fetch-site", "cross-site"), ("sec-fetch-dest", destination)]),
+            )
+        };
+        assert!(allows(Method::GET, "document"));
+        assert!(
+            !allows(Method::POST, "document")
+                && !allows(Method::GET, "iframe")
+                && !allows(Method::GET, "empty")
+        );
+    }
+
+    #[test]
+    fn a_form_from_another_site_does_not_replace_the_key_of_the_open_tabs() {
+        let foreign = headers(&[("sec-fetch-site", "cross-site"), ("origin", "https://other.example")]);
+        assert!(FormKey::from_headers(&foreign).cookie.is_none());
     }
 
     #[test]

@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 use crate::api::Problem;
 use crate::filters::correlation_id;
 use crate::page::problem_page;
-use crate::pages::{audit, dead_letters, messages};
+use crate::pages::{api_query, audit, dead_letters, messages};
 use crate::request::PageRequest;
 use crate::state::Console;
 
@@ -36,35 +36,35 @@ const MESSAGE_COLUMNS: [&str; 12] = [
 /// The messages that the page shows, and those on its next pages.
 pub(crate) async fn messages(State(console): State<Arc<Console>>, parts: Parts) -> Response {
     let request = PageRequest::new(&console, &parts);
-    let since = messages::since(request.query());
-    let extra: Vec<(&str, &str)> = since.iter().map(|since| ("created_after", since.as_str())).collect();
-    let query = request.query().select(&messages::FILTER, &extra);
-    csv_response(&request, "messages", &format!("/api/v1/messages?{query}"), &MESSAGE_COLUMNS).await
+    let query =
+        messages::since(request.query()).and_then(|since| api_query(&request, &messages::FILTER, &[since]));
+    csv_response(&request, "messages", query, &MESSAGE_COLUMNS).await
 }
 
 /// Dead letters.
 pub(crate) async fn dead_letters(State(console): State<Arc<Console>>, parts: Parts) -> Response {
     let request = PageRequest::new(&console, &parts);
-    let query = request.query().select(&dead_letters::FILTER, &[]);
+    let query = api_query(&request, &dead_letters::FILTER, &dead_letters::times(request.query()));
     let columns = [MESSAGE_COLUMNS.as_slice(), &["target_reason"]].concat();
-    csv_response(&request, "dead-letters", &format!("/api/v1/dead-letters?{query}"), &columns).await
+    csv_response(&request, "dead-letters", query, &columns).await
 }
 
 /// The audit log.
 pub(crate) async fn audit(State(console): State<Arc<Console>>, parts: Parts) -> Response {
     let request = PageRequest::new(&console, &parts);
-    let query = request.query().select(&audit::FILTER, &[]);
-    csv_response(
-        &request,
-        "audit",
-        &format!("/api/v1/audit?{query}"),
-        &["at", "actor", "action", "target", "reason"],
-    )
-    .await
+    let query = api_query(&request, &audit::FILTER, &[]);
+    csv_response(&request, "audit", query, &["at", "actor", "action", "target", "reason"]).await
 }
 
-async fn csv_response(request: &PageRequest, name: &str, path: &str, columns: &[&str]) -> Response {
-    match fetch_rows(request, path, columns).await {
+/// `name` is that of the file, and of the list in the API.
+async fn csv_response(
+    request: &PageRequest,
+    name: &str,
+    query: Result<String, Problem>,
+    columns: &[&str],
+) -> Response {
+    let rows = async { fetch_rows(request, &format!("/api/v1/{name}?{}", query?), columns).await };
+    match rows.await {
         Ok(rows) => {
             let disposition = format!("attachment; filename=\"{name}.csv\"");
             let headers =

@@ -12,6 +12,7 @@ mod cookies;
 mod correction;
 mod export;
 mod filters;
+mod login;
 mod map;
 mod page;
 mod pages;
@@ -36,7 +37,9 @@ use axum::response::Redirect;
 use axum::routing::{get, post};
 
 use crate::page::handler;
-pub use crate::sso::{SSO_CALLBACK, SignInAttempt, SingleSignOn};
+pub use crate::sso::{
+    AuthorizationResponse, SSO_CALLBACK, SignInAttempt, SignInError, SignedIn, SingleSignOn,
+};
 use crate::state::Console;
 pub use crate::state::{HOME, Settings};
 
@@ -52,6 +55,7 @@ pub fn pages(api: Router, settings: Settings) -> Router {
         .route("/ui/messages/{id}", get(handler(pages::messages::detail)))
         .route("/ui/timeline", get(handler(pages::timeline::page)))
         .route("/ui/dead-letters", get(handler(pages::dead_letters::page)))
+        .route("/ui/dead-letters/preview", get(handler(pages::dead_letters::preview)))
         .route("/ui/dead-letters.csv", get(export::dead_letters))
         .route("/ui/services", get(handler(pages::services::list)))
         .route("/ui/services/{name}", get(handler(pages::services::detail)))
@@ -67,11 +71,13 @@ pub fn pages(api: Router, settings: Settings) -> Router {
         .route("/ui/cluster", get(handler(pages::cluster::page)))
         .route("/ui/audit", get(handler(pages::audit::page)))
         .route("/ui/audit.csv", get(export::audit))
-        // People whose session had ended when they sent a form come back here after they sign in.
+        // People who reload the response to a form, or open it from their history, come here.
         .route("/ui/act", get(|| async { Redirect::to(HOME) }).post(action::submit))
         .route("/ui/sign-in", get(sign_in::form).post(sign_in::sign_in))
-        .route("/ui/sso/start", get(sso::start))
+        .route(hub_types::login::START_PATH, get(sso::start))
         .route(SSO_CALLBACK, get(sso::callback))
+        .route(hub_types::login::PATH, get(login::describe).post(login::redeem))
+        .route("/ui/session", get(handler(pages::session::page)))
         .route("/ui/sign-out", post(sign_in::sign_out))
         .route("/ui/assets/{name}", get(assets::serve))
         .route("/ui/{*rest}", get(page::not_found))

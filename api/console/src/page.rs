@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, REFERRER_POLICY, SET_COOKIE,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, REFERER, REFERRER_POLICY, SET_COOKIE,
     X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::request::Parts;
@@ -12,7 +12,8 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use futures::future::BoxFuture;
 use minijinja::{Value, context};
-use url::form_urlencoded::byte_serialize;
+use url::Url;
+use url::form_urlencoded::{Serializer, byte_serialize};
 
 use crate::api::Problem;
 use crate::permissions;
@@ -96,7 +97,7 @@ pub(crate) async fn form_problem_page(request: &PageRequest, problem: &Problem, 
 
 async fn render_problem(request: &PageRequest, problem: &Problem, again: Value) -> Response {
     if problem.status == StatusCode::UNAUTHORIZED {
-        let here: String = byte_serialize(request.path_and_query().as_bytes()).collect();
+        let here: String = byte_serialize(return_address(request).as_bytes()).collect();
         let ended = if request.has_session() { "&ended=1" } else { "" };
         return Redirect::to(&format!("{HOME}/sign-in?then={here}{ended}")).into_response();
     }
@@ -105,6 +106,19 @@ async fn render_problem(request: &PageRequest, problem: &Problem, again: Value) 
     let title = problem.body["title"].as_str().unwrap_or("The hub refused this");
     let data = context! { problem => Value::from_serialize(&problem.body), again };
     render(request, problem.status, me, Page::plain("problem.html", title, data))
+}
+
+/// Where a person goes on after signing in. For a form, that is its page, which says that nothing was done.
+fn return_address(request: &PageRequest) -> String {
+    if request.path() != "/act" {
+        return request.path_and_query().to_owned();
+    }
+
+    let referer = request.headers().get(REFERER).and_then(|referer| Url::parse(referer.to_str().ok()?).ok());
+    let Some(page) = referer else { return format!("{HOME}?done=signed_out") };
+    let kept = page.query_pairs().filter(|(name, _)| name != "done");
+    let query = Serializer::new(String::new()).extend_pairs(kept).append_pair("done", "signed_out").finish();
+    format!("{}?{query}", page.path())
 }
 
 /// Writes a page.
@@ -122,6 +136,7 @@ pub(crate) fn render(request: &PageRequest, status: StatusCode, me: Value, page:
         path => request.path(),
         form => form.text,
         done => request.query().get("done"),
+        sso_origin => console.sso_origin(),
         version => console.settings.version,
     };
     let written = console

@@ -7,6 +7,12 @@ use minijinja::Value;
 /// Shows only messages of the token's own service.
 const READ_OWN: &str = "messages:read";
 
+/// These allow something only for the token's own service.
+const OWN_SERVICE_SCOPES: [&str; 4] = [READ_OWN, "messages:send", "messages:receive", "services:register"];
+
+/// With one of these, the page of any service has something to show.
+const SERVICE_READERS: &str = "services:read messages:track messages:admin breakers:admin cluster:admin";
+
 /// The pages of the menu: path below the console's own, name, and the scopes that the API accepts for the
 /// page's calls. One scope is enough.
 const PAGES: [(&str, &str, &str); 12] = [
@@ -25,8 +31,17 @@ const PAGES: [(&str, &str, &str); 12] = [
 ];
 
 /// The pages that show a manager its own services and topics.
-const MANAGER_PAGES: [&str; 8] =
-    ["", "/messages", "/dead-letters", "/services", "/topics", "/breakers", "/sagas", "/access"];
+const MANAGER_PAGES: [&str; 9] = [
+    "",
+    "/messages",
+    "/dead-letters",
+    "/services",
+    "/topics",
+    "/schedules",
+    "/breakers",
+    "/sagas",
+    "/access",
+];
 
 /// Whether the person manages this service or topic.
 pub(crate) fn manages(me: &Value, name: &str) -> bool {
@@ -35,10 +50,21 @@ pub(crate) fn manages(me: &Value, name: &str) -> bool {
 }
 
 /// Whether the person has one of these space-separated scopes.
-pub(crate) fn has_scope(me: &Value, scopes: &str) -> bool {
+fn has_scope(me: &Value, scopes: &str) -> bool {
     let Ok(own) = me.get_attr("scopes") else { return false };
     let own: Vec<Value> = own.try_iter().map(Iterator::collect).unwrap_or_default();
     scopes.split_whitespace().any(|scope| own.iter().any(|found| found.as_str() == Some(scope)))
+}
+
+/// The same for something that belongs to `service`.
+pub(crate) fn has_scope_for(me: &Value, scopes: &str, service: Option<&str>) -> bool {
+    let is_own = service.is_some_and(|service| speaks_for(me, service));
+    let applies = |scope: &&str| is_own || !OWN_SERVICE_SCOPES.contains(scope);
+    scopes.split_whitespace().filter(applies).any(|scope| has_scope(me, scope))
+}
+
+fn speaks_for(me: &Value, service: &str) -> bool {
+    me.get_attr("service").is_ok_and(|own| own.as_str() == Some(service))
 }
 
 /// The paths and names of the pages that the person may open.
@@ -58,9 +84,15 @@ pub(crate) fn menu(me: &Value) -> Vec<(&'static str, &'static str)> {
 /// Whether the person may open the page at this path, which may have a query.
 pub(crate) fn can_open(me: &Value, path: &str) -> bool {
     let page = path.split('?').next().unwrap_or_default();
-    let page = if page.starts_with("/sagas/") { "/sagas" } else { page };
-    // The page of a service opens for everybody, and shows what the token may see.
-    page.starts_with("/services/") || menu(me).iter().any(|(open, _)| *open == page)
+    if let Some(name) = page.strip_prefix("/services/") {
+        return has_scope(me, SERVICE_READERS) || manages(me, name) || speaks_for(me, name);
+    }
+
+    // The page of one item opens for those who may open its list.
+    menu(me).iter().any(|(list, _)| {
+        page.strip_prefix(list)
+            .is_some_and(|rest| rest.is_empty() || (!list.is_empty() && rest.starts_with('/')))
+    })
 }
 
 /// The path of the page that the person sees first in place of the overview; `None` if they may see the

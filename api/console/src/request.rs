@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::http::header::{AUTHORIZATION, HOST};
 use axum::http::request::Parts;
 use axum::http::uri::PathAndQuery;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -26,6 +26,8 @@ struct Inner {
     query: Params,
     headers: HeaderMap,
     host: HeaderValue,
+    /// The token in the session's cookie, if that counts for this request.
+    session: Option<String>,
     form_key: FormKey,
     /// A hash of everything that was read so far, for the page's tag.
     etag_hasher: Mutex<DefaultHasher>,
@@ -40,13 +42,17 @@ impl PageRequest {
         let mut headers = parts.headers.clone();
         // HTTP/2 names the host elsewhere.
         headers.insert(HOST, host.clone());
+        let session = cookies::value(&headers, console.settings.session_cookie)
+            .filter(|_| cookies::allows_session(&parts.method, &headers));
+
         Self(Arc::new(Inner {
             console: Arc::clone(console),
             path_and_query: parts.uri.path_and_query().map_or(HOME, PathAndQuery::as_str).to_owned(),
             query: Params::parse(parts.uri.query().unwrap_or_default().as_bytes()),
+            session: session.map(str::to_owned),
+            form_key: FormKey::from_headers(&headers),
             headers,
             host,
-            form_key: FormKey::from_headers(&parts.headers),
             etag_hasher: Mutex::default(),
         }))
     }
@@ -97,18 +103,52 @@ impl PageRequest {
 
     /// Whether the browser has a token, however old.
     pub(crate) fn has_session(&self) -> bool {
-        self.token().is_some()
+        self.0.session.is_some() || self.proxy_token().is_some()
     }
 
-    /// That of the session, or else the one that a sign-in proxy has added.
-    fn token(&self) -> Option<&str> {
-        cookies::value(&self.0.headers, self.0.console.settings.session_cookie)
-            .or_else(|| hub_types::browser::bearer_token(self.0.headers.get(AUTHORIZATION)?.to_str().ok()?))
+    /// Whether the session has expired, and single sign-on can begin the next one.
+    pub(crate) fn can_renew_session(&self) -> bool {
+        let sso = self.0.console.settings.sso.as_ref();
+        sso.zip(self.0.session.as_ref()).is_some_and(|(sso, token)| sso.can_renew(token))
     }
 
-    /// Calls the API as the person who asks.
+    /// The token that a sign-in proxy has added.
+    fn proxy_token(&self) -> Option<&str> {
+        hub_types::browser::bearer_token(self.0.headers.get(AUTHORIZATION)?.to_str().ok()?)
+    }
+
+    /// Calls the API as the person who asks: with the session while that is valid, and otherwise with the
+    /// token of a sign-in proxy.
     pub(crate) async fn call(&self, request: ApiRequest<'_>) -> Result<ApiResponse, Problem> {
-        call(&self.0.console.api, &self.0.host, self.token(), request).await
+        let send = |token, request| call(&self.0.console.api, &self.0.host, token, request);
+        let (session, proxy) = (self.0.session.as_deref(), self.proxy_token());
+        if session.is_none() || proxy.is_none() {
+            return send(session.or(proxy), request).await;
+        }
+
+        match send(session, request.clone()).await {
+            Err(problem) if problem.status == StatusCode::UNAUTHORIZED => send(proxy, request).await,
+            response => response,
+        }
+    }
+
+    /// Refuses a query with other parameters than these, so that no filter is ignored in silence.
+    pub(crate) fn require_filters(&self, names: &[&str]) -> Result<(), Problem> {
+        // The pages add the first two themselves, and mail programs the others.
+        let is_no_filter = |name: &str| ["done", "stop"].contains(&name) || name.starts_with("utm_");
+        let refusal =
+            |detail: String| Problem::new(StatusCode::BAD_REQUEST, "This filter cannot be used", &detail);
+
+        for (name, _) in self.query().iter().filter(|(name, _)| !is_no_filter(name)) {
+            if !names.contains(&name) {
+                let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+                return Err(refusal(format!("this page has no parameter {name:?}; it has {known}")));
+            }
+            if self.query().get_all(name).count() > 1 {
+                return Err(refusal(format!("the address has {name} more than once")));
+            }
+        }
+        Ok(())
     }
 
     /// Reads from the API.

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::header::{AUTHORIZATION, ORIGIN, SET_COOKIE};
+use axum::http::header::{AUTHORIZATION, ORIGIN, REFRESH, SET_COOKIE};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
+use hub_types::login::START_PATH;
 use minijinja::{Value, context};
 
 use crate::action::redirect_target;
@@ -25,15 +26,22 @@ pub(crate) async fn form(State(console): State<Arc<Console>>, parts: Parts) -> R
     let request = PageRequest::new(&console, &parts);
     let then = request.query().get("then").unwrap_or(HOME).to_owned();
     let ended = request.query().get("ended").is_some();
-    page(&request, StatusCode::OK, context! { then, ended })
+    let mut response = page(&request, StatusCode::OK, context! { then, ended });
+
+    // The provider usually still knows the person. A page leads there, because browsers follow no redirect to
+    // another site after a form.
+    if ended && request.can_renew_session() {
+        let start = format!("0; url={START_PATH}?{}", request.query().select(&["then"], &[]));
+        response.headers_mut().extend(HeaderValue::try_from(start).ok().map(|start| (REFRESH, start)));
+    }
+    response
 }
 
 pub(crate) fn failure_page(request: &PageRequest, then: &str, problem: &Problem) -> Response {
     page(request, problem.status, context! { then, problem => Value::from_serialize(&problem.body) })
 }
 
-pub(crate) fn page(request: &PageRequest, status: StatusCode, data: Value) -> Response {
-    let data = context! { sso_origin => request.console().sso_origin(), ..data };
+fn page(request: &PageRequest, status: StatusCode, data: Value) -> Response {
     render(request, status, Value::UNDEFINED, Page::plain("sign_in.html", "Sign in", data))
 }
 

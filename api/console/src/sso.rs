@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::extract::State;
-use axum::http::header::{AUTHORIZATION, ORIGIN, REFRESH, SET_COOKIE};
+use axum::http::header::{AUTHORIZATION, ORIGIN, SET_COOKIE};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
-use minijinja::context;
-use url::{Url, form_urlencoded};
+use url::Url;
 
 use crate::action::redirect_target;
 use crate::api::Problem;
+use crate::login::Login;
 use crate::query::Params;
 use crate::request::PageRequest;
 use crate::state::{Console, HOME};
@@ -39,6 +39,34 @@ pub struct SignInAttempt {
     pub code_verifier: String,
 }
 
+/// What the provider sends to the callback.
+pub struct AuthorizationResponse {
+    /// Who says so (RFC 9207).
+    pub iss: Option<String>,
+    /// The authorization code, or why there is none.
+    pub code: Result<String, String>,
+}
+
+/// A person whom the provider has signed in.
+pub struct SignedIn {
+    /// As the audit log has it.
+    pub name: String,
+    /// The token of a session.
+    pub token: String,
+    /// For a login of the command line: the code that it exchanges for such a token.
+    pub login_code: Option<String>,
+}
+
+/// Why a sign-in gives no session, as a text for people.
+pub enum SignInError {
+    /// The provider has refused the person.
+    Refused(String),
+    /// No grant applies to the person.
+    NoGrant(String),
+    /// The provider cannot be reached, or its response is not valid.
+    Failed(String),
+}
+
 /// The identity provider. Errors are texts for people.
 #[async_trait]
 pub trait SingleSignOn: Send + Sync + 'static {
@@ -48,35 +76,48 @@ pub trait SingleSignOn: Send + Sync + 'static {
     /// Where to send the browser.
     async fn begin(&self) -> Result<(Url, SignInAttempt), String>;
 
-    /// Exchanges the provider's code for the token of a session.
-    async fn finish(&self, attempt: SignInAttempt, code: String) -> Result<String, String>;
+    /// Exchanges the provider's code for a session. With the challenge of a login, there is a code for it,
+    /// too.
+    async fn finish(
+        &self,
+        attempt: SignInAttempt,
+        response: AuthorizationResponse,
+        login_challenge: Option<&str>,
+    ) -> Result<SignedIn, SignInError>;
+
+    /// Exchanges the code of a login for the token of its session.
+    ///
+    /// # Errors
+    /// The code is not valid, or belongs to another secret.
+    fn redeem(&self, code: &str, secret: &str) -> Result<String, String>;
+
+    /// Whether this token is from the provider, and has expired.
+    fn can_renew(&self, token: &str) -> bool;
 }
 
 pub(crate) async fn start(State(console): State<Arc<Console>>, parts: Parts) -> Response {
     let request = PageRequest::new(&console, &parts);
     let then = redirect_target(request.query().get("then").filter(|then| then.len() <= MAX_RETURN_BYTES));
 
-    redirect_to_provider(&console, then)
+    redirect_to_provider(&request, then)
         .await
         .unwrap_or_else(|problem| sign_in::failure_page(&request, then, &problem))
 }
 
-async fn redirect_to_provider(console: &Console, then: &str) -> Result<Response, Problem> {
-    let (provider, origin) = provider(console)?;
+async fn redirect_to_provider(request: &PageRequest, then: &str) -> Result<Response, Problem> {
+    let (provider, origin) = provider(request.console())?;
+    Login::from_params(request.query())?;
     let (url, attempt) = provider.begin().await.map_err(|reason| provider_failure(&reason))?;
 
-    let value = form_urlencoded::Serializer::new(String::new())
-        .append_pair("nonce", &attempt.nonce)
-        .append_pair("verifier", &attempt.code_verifier)
-        .append_pair("then", then)
-        .finish();
+    let secrets = [("nonce", &*attempt.nonce), ("verifier", &attempt.code_verifier), ("then", then)];
+    let value = request.query().select(&["challenge", "port"], &secrets);
     let cookie = attempt_cookie(&origin, &attempt.state, &value, ATTEMPT_SECONDS);
     Ok(([(SET_COOKIE, cookie)], Redirect::to(url.as_str())).into_response())
 }
 
 pub(crate) async fn callback(State(console): State<Arc<Console>>, parts: Parts) -> Response {
     let request = PageRequest::new(&console, &parts);
-    let Some((attempt, then)) = stored_attempt(&request) else {
+    let Some((attempt, stored)) = stored_attempt(&request) else {
         let detail = "it has taken too long, is already over, or was begun in another browser: sign in again";
         return sign_in::failure_page(
             &request,
@@ -86,22 +127,15 @@ pub(crate) async fn callback(State(console): State<Arc<Console>>, parts: Parts) 
     };
 
     let removal = attempt_cookie(&console.sso_origin().unwrap_or_default(), &attempt.state, "", 0);
-    let response = match open_session(&request, attempt).await {
-        // Browsers send no `SameSite=Strict` cookie in a chain of redirects that another site has begun. So a
-        // page leads on.
-        Ok(session) => (
-            session,
-            [(REFRESH, format!("0; url={then}"))],
-            sign_in::page(&request, StatusCode::OK, context! { then, is_signed_in => true }),
-        )
-            .into_response(),
-        Err(problem) => sign_in::failure_page(&request, &then, &problem),
-    };
+    let then = redirect_target(stored.get("then"));
+    let response = finish(&request, attempt, &stored, then)
+        .await
+        .unwrap_or_else(|problem| sign_in::failure_page(&request, then, &problem));
     (AppendHeaders([(SET_COOKIE, removal)]), response).into_response()
 }
 
-/// The attempt with the callback's `state`, and the page to return to.
-fn stored_attempt(request: &PageRequest) -> Option<(SignInAttempt, String)> {
+/// The attempt with the callback's `state`, and all that its cookie holds.
+fn stored_attempt(request: &PageRequest) -> Option<(SignInAttempt, Params)> {
     let state = request.query().get("state")?;
     let stored =
         Params::parse(cookies::value(request.headers(), &format!("{COOKIE_PREFIX}{state}"))?.as_bytes());
@@ -111,28 +145,50 @@ fn stored_attempt(request: &PageRequest) -> Option<(SignInAttempt, String)> {
         nonce: stored.get("nonce")?.to_owned(),
         code_verifier: stored.get("verifier")?.to_owned(),
     };
-    Some((attempt, redirect_target(stored.get("then")).to_owned()))
+    Some((attempt, stored))
 }
 
-/// Returns the session's cookie.
-async fn open_session(request: &PageRequest, attempt: SignInAttempt) -> Result<HeaderMap, Problem> {
+/// Signs the browser in, and leads it to the page `then`, or to the command line that has begun the sign-in.
+async fn finish(
+    request: &PageRequest,
+    attempt: SignInAttempt,
+    stored: &Params,
+    then: &str,
+) -> Result<Response, Problem> {
     let (provider, origin) = provider(request.console())?;
+    let login = Login::from_params(stored)?;
+    let challenge = login.as_ref().map(|login| login.challenge.as_str());
+
     let query = request.query();
-    let Some(code) = query.get("code") else {
-        let reason =
-            query.get("error_description").or_else(|| query.get("error")).unwrap_or("it gave no reason");
-        return Err(Problem::new(StatusCode::FORBIDDEN, "The identity provider has refused", reason));
+    let reason = query.get("error_description").or_else(|| query.get("error")).unwrap_or("it gave no reason");
+    let response = AuthorizationResponse {
+        iss: query.get("iss").map(str::to_owned),
+        code: query.get("code").map(str::to_owned).ok_or_else(|| reason.to_owned()),
     };
-    let token =
-        provider.finish(attempt, code.to_owned()).await.map_err(|reason| provider_failure(&reason))?;
+    let SignedIn { name, token, login_code } =
+        provider.finish(attempt, response, challenge).await.map_err(|error| match error {
+            SignInError::Refused(reason) => {
+                Problem::new(StatusCode::FORBIDDEN, "The identity provider has refused", &reason)
+            }
+            SignInError::NoGrant(reason) => {
+                Problem::new(StatusCode::FORBIDDEN, "You have no rights on this hub", &reason)
+            }
+            SignInError::Failed(reason) => provider_failure(&reason),
+        })?;
 
     let header =
         |text: String| HeaderValue::try_from(text).map_err(|error| provider_failure(&error.to_string()));
     let headers = [(AUTHORIZATION, header(format!("Bearer {token}"))?), (ORIGIN, header(origin)?)];
-    sign_in::session_cookies(request, Method::POST, headers.into_iter().collect()).await
+    let session = sign_in::session_cookies(request, Method::POST, headers.into_iter().collect()).await?;
+
+    Ok(match login.zip(login_code) {
+        Some((login, code)) => (session, login.consent_page(request, &name, &code)).into_response(),
+        None => (session, Redirect::to(then)).into_response(),
+    })
 }
 
-fn provider(console: &Console) -> Result<(&dyn SingleSignOn, String), Problem> {
+/// The provider, and the hub's origin as it knows it.
+pub(crate) fn provider(console: &Console) -> Result<(&dyn SingleSignOn, String), Problem> {
     let configured = console.settings.sso.as_deref().zip(console.sso_origin());
     configured.ok_or_else(|| {
         Problem::new(StatusCode::NOT_FOUND, "There is no single sign-on", "this node has no settings for it")

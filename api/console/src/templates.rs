@@ -17,6 +17,8 @@ const FILES: &[(&str, &str)] = files![
     "breakers.html",
     "cluster.html",
     "dead_letters.html",
+    "dead_letters_preview.html",
+    "login.html",
     "message.html",
     "messages.html",
     "overview.html",
@@ -30,6 +32,7 @@ const FILES: &[(&str, &str)] = files![
     "search_parts.html",
     "service.html",
     "services.html",
+    "session.html",
     "sign_in.html",
     "timeline.html",
     "topics.html",
@@ -75,6 +78,7 @@ pub(crate) fn load() -> Environment<'static> {
     templates.add_function("command_line", command_line);
     templates.add_function("may", may);
     templates.add_test("manager", |by: Option<&str>| by.is_some_and(|by| by.starts_with(MANAGER_PREFIX)));
+    templates.add_function("sees_message", sees_message);
     templates.add_function("opens", opens);
     for (name, text) in FILES {
         if let Err(error) = templates.add_template(name, text) {
@@ -104,12 +108,20 @@ fn command_line(state: &State<'_, '_>, command: &str) -> String {
     commands::command(&text(state, "origin"), command)
 }
 
-/// `may(scopes, managed)`: whether the person has one of these space-separated scopes, or manages that
-/// service.
-fn may(state: &State<'_, '_>, scopes: &str, managed: Option<&str>) -> bool {
+/// `may(scopes, managed, own)`: whether the person has one of these space-separated scopes, or manages the
+/// service `managed`. A scope for the token's own service counts only if that is `own`, which defaults to
+/// `managed`.
+fn may(state: &State<'_, '_>, scopes: &str, managed: Option<&str>, own: Option<&str>) -> bool {
     state.lookup("me").is_some_and(|me| {
-        permissions::has_scope(&me, scopes) || managed.is_some_and(|name| permissions::manages(&me, name))
+        permissions::has_scope_for(&me, scopes, own.or(managed))
+            || managed.is_some_and(|name| permissions::manages(&me, name))
     })
+}
+
+/// `sees_message(sender, target)`: whether the person may open a message between these services.
+fn sees_message(state: &State<'_, '_>, sender: Option<&str>, target: Option<&str>) -> bool {
+    let scopes = "messages:read messages:track messages:admin";
+    [sender, target].into_iter().any(|name| may(state, scopes, name, None))
 }
 
 /// `opens(path)`: whether the person may open this page, given by its path below the console's own.

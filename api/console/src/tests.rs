@@ -498,3 +498,104 @@ fn templates_call_only_commands_that_exist() {
     names.retain(|name| hub_types::command::PATTERNS.iter().all(|(known, _)| known != name));
     assert!(names.is_empty(), "{names:?}");
 }
+
+#[test]
+fn a_filter_that_a_page_does_not_have_is_refused_and_not_ignored() {
+    for (address, cause) in [
+        ("/ui/dead-letters?target_service=orders", "no parameter &quot;target_service&quot;"),
+        ("/ui/dead-letters?service=orders&service=mail", "service more than once"),
+        ("/ui/dead-letters.csv?status=held", "no parameter &quot;status&quot;"),
+        (
+            "/ui/dead-letters/preview?action=discard&correlation_id=7",
+            "no parameter &quot;correlation_id&quot;",
+        ),
+        ("/ui/messages?since=2h", "must be 1h, 1d or 7d"),
+        ("/ui/sagas?since=1h", "no parameter &quot;since&quot;"),
+    ] {
+        let text = page(api("/api/v1/other", Value::Null), address);
+        assert!(text.contains("This filter cannot be used") && text.contains(cause), "{address}: {text}");
+    }
+}
+
+#[test]
+fn groups_are_left_out_where_the_filter_is_narrower_than_they_are() {
+    let groups = json!({"items": [group("exhausted", None)], "complete": true});
+    for (query, has_groups) in [
+        ("service=orders&utm_source=mail", true),
+        ("tenant=acme", false),
+        ("died_after=2026-11-23T08:55", false),
+    ] {
+        let api = api("/api/v1/dead-letters/groups", groups.clone())
+            .route("/api/v1/dead-letters", get(|| async { Json(json!({"items": []})) }));
+        let text = page(api, &format!("/ui/dead-letters?{query}"));
+        assert!(
+            text.contains("<h1>Dead letters") && text.contains("By cause") == has_groups,
+            "{query}: {text}"
+        );
+    }
+}
+
+#[test]
+fn the_job_of_a_preview_has_the_filter_of_the_page_and_ends_where_the_count_did() {
+    let dry_run = |Json(body): Json<Value>| async move {
+        let filter = json!({"service": "orders", "sender": "shop", "tenant": "acme", "died_after": "2026-11-23T08:55:00Z"});
+        assert_eq!(body, json!({"action": "discard", "filter": filter, "dry_run": true}));
+        Json(json!({"matched": 200, "newest": [], "excluded": [], "cutoff": "2026-11-23T09:00:00Z"}))
+    };
+    let api = api("/api/v1/other", Value::Null).route("/api/v1/dead-letters/jobs", post(dry_run));
+
+    let query = "action=discard&service=orders&sender_service=shop&tenant=acme&died_after=2026-11-23T08:55";
+    let text = page(api, &format!("/ui/dead-letters/preview?{query}"));
+
+    assert!(text.contains(">Discard 200 dead letters<"), "{text}");
+    let options = "--service orders --sender shop --tenant acme --after 2026-11-23T08:55:00Z --before 2026-11-23T09:00:00Z";
+    assert!(text.contains(options), "{text}");
+}
+
+#[test]
+fn the_valid_token_of_a_proxy_counts_when_the_session_has_ended() {
+    let session = |headers: HeaderMap| async move {
+        let is_valid = headers["authorization"] == "Bearer valid";
+        (if is_valid { StatusCode::OK } else { StatusCode::UNAUTHORIZED }, Json(json!({"subject": "ada"})))
+    };
+    let request =
+        Request::get("/ui/session").header(COOKIE, "session=ended").header("authorization", "Bearer valid");
+
+    let response =
+        respond(Router::new().route("/api/v1/session", get(session)), request.body(Body::empty()).unwrap());
+
+    assert_eq!(response.status(), StatusCode::OK);
+}
+
+#[test]
+fn a_form_after_the_end_of_its_session_leads_back_to_its_page_which_says_that_nothing_was_done() {
+    let ended = Router::new().route("/api/v1/session", get(|| async { StatusCode::UNAUTHORIZED }));
+    let request = Request::post("/ui/act")
+        .header(COOKIE, "message-hub-form=k; session=ended")
+        .header("referer", "http://hub/ui/dead-letters?service=orders&done=began");
+
+    let response = respond(ended, request.body(Body::from("form=k")).unwrap());
+
+    let then = "%2Fui%2Fdead-letters%3Fservice%3Dorders%26done%3Dsigned_out";
+    assert_eq!(response.headers()[LOCATION], format!("/ui/sign-in?then={then}&ended=1"));
+}
+
+#[test]
+fn a_service_whose_key_a_dead_letter_blocks_has_a_banner() {
+    let keys = json!({"items": [{"ordering_key": "order-7", "cause": "dead_letter", "head": ID}]});
+    let api = api("/api/v1/services/orders/blocked-keys", keys)
+        .route("/api/v1/services/orders/backlog", get(|| async { Json(json!({"depth": 2})) }));
+
+    let text = page(api, "/ui/services/orders");
+
+    assert!(text.contains("A dead letter blocks the ordering key <code>order-7</code>"), "{text}");
+}
+
+#[test]
+fn a_scope_for_the_own_service_gives_no_button_for_the_message_of_another_sender() {
+    for (service, has_button) in [("shop", true), ("orders", false)] {
+        let api = api_with_scopes(Some(service), &["messages:read", "messages:send"])
+            .route(&format!("/api/v1/messages/{ID}"), get(|| async { Json(message("pending", "turn")) }));
+        assert_eq!(page(api, &format!("/ui/messages/{ID}")).contains(">Cancel…<"), has_button, "{service}");
+    }
+}

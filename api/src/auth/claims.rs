@@ -23,8 +23,12 @@ pub(super) struct RegisteredClaims {
 }
 
 impl RegisteredClaims {
-    pub(super) fn is_for(&self, audience: &str) -> bool {
-        self.aud.as_ref().is_some_and(|aud| aud.contains(audience))
+    pub(super) fn audiences(&self) -> &[String] {
+        match &self.aud {
+            Some(OneOrMany::One(one)) => std::slice::from_ref(one),
+            Some(OneOrMany::Many(many)) => many,
+            None => &[],
+        }
     }
 }
 
@@ -34,15 +38,6 @@ impl RegisteredClaims {
 pub(super) enum OneOrMany {
     One(String),
     Many(Vec<String>),
-}
-
-impl OneOrMany {
-    pub(super) fn contains(&self, wanted: &str) -> bool {
-        match self {
-            Self::One(one) => one == wanted,
-            Self::Many(many) => many.iter().any(|one| one == wanted),
-        }
-    }
 }
 
 /// Which claims of a token name the caller's service and scopes.
@@ -106,9 +101,26 @@ pub(super) fn identity(claims: &Value, issuer: &str, groups_claim: &str) -> Opti
         issuer: issuer.to_owned(),
         subject: text("sub")?.to_owned(),
         name: name.map(|name| name.chars().take(MAX_NAME_CHARS).collect()),
+        is_person: name.is_some() && !is_from_client_credentials(claims),
         groups: texts(claims, groups_claim).map(str::to_owned).collect(),
     };
     (identity.qualified_subject().chars().count() <= MAX_SUBJECT_LEN).then_some(identity)
+}
+
+/// Whether a program has got the token for itself. Most such tokens have no name. Those of Google have the
+/// client as their subject, as RFC 9068 recommends, and Keycloak gives them a user with this prefix.
+fn is_from_client_credentials(claims: &Value) -> bool {
+    ["azp", "client_id"].iter().any(|client| claims.get(client) == claims.get("sub"))
+        || claims["preferred_username"].as_str().is_some_and(|name| name.starts_with("service-account-"))
+}
+
+/// Some providers send the flag as a text.
+pub(super) fn has_unverified_email(claims: &Value) -> bool {
+    claims["email_verified"] == false || claims["email_verified"] == "false"
+}
+
+pub(super) fn has_claim(claims: &Value, name: &str) -> bool {
+    find_claim(claims, name).is_some()
 }
 
 /// The texts of a claim that is one text, or a list.
@@ -124,6 +136,11 @@ pub(super) fn texts<'a>(claims: &'a Value, name: &str) -> impl Iterator<Item = &
 /// The claim of this name, or the one that its dots lead to. Names may contain dots themselves:
 /// `https://example.com/roles`.
 fn find_claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+    // These claims give rights, and at many providers anybody can enter any address.
+    if name == "email" && has_unverified_email(claims) {
+        return None;
+    }
+
     claims.get(name).or_else(|| {
         let dots = name.match_indices('.');
         dots.filter_map(|(at, _)| Some((claims.get(name.get(..at)?)?, name.get(at + 1..)?)))

@@ -1,9 +1,9 @@
-//! The keys that tokens are verified with. Each key has one algorithm; the token's own claim about it decides
-//! nothing.
+//! The keys that tokens are verified with. A key decides which algorithms it is for; the token's own claim
+//! only selects among these.
 
 use std::collections::BTreeSet;
 
-use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, PublicKeyUse};
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -11,6 +11,9 @@ use serde_json::{Map, Value};
 
 use super::token::MIN_SECRET_BYTES;
 use super::{KeyRefresher, TokenError};
+
+/// The algorithms of identity providers, for people.
+pub(super) const ALGORITHMS: &str = "RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 and EdDSA";
 
 /// Why keys were refused.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +35,7 @@ fn join_reasons(reasons: &[String]) -> String {
     if reasons.is_empty() { String::new() } else { format!(": {}", reasons.join("; ")) }
 }
 
-/// A key with its only algorithm.
+/// A key with one of its algorithms.
 pub(super) struct VerificationKey {
     pub(super) kid: Option<String>,
     pub(super) algorithm: Algorithm,
@@ -74,6 +77,8 @@ pub struct KeySet {
     keys: Vec<VerificationKey>,
     former_kids: BTreeSet<String>,
     lacks_provider: bool,
+    /// Why the provider's keys could not be fetched the last time.
+    fetch_error: Option<String>,
     refresher: Option<KeyRefresher>,
 }
 
@@ -110,8 +115,8 @@ impl KeySet {
         Ok(self)
     }
 
-    /// Adds the signing keys of a JWKS document (RFC 7517), or of a single JWK: RS256, ES256 and `EdDSA`.
-    /// Others are ignored, as the RFC demands: a provider may have them for other clients.
+    /// Adds the signing keys of a JWKS document (RFC 7517), or of a single JWK: RSA, P-256, P-384 and
+    /// Ed25519. Others are ignored, as the RFC demands: a provider may have them for other clients.
     ///
     /// # Errors
     /// When the document cannot be read, or none of its keys can be used.
@@ -124,7 +129,7 @@ impl KeySet {
         let mut ignored = Vec::new();
         for (at, key) in listed.iter().enumerate() {
             match parse_jwk(key) {
-                Ok(key) => self.keys.push(key),
+                Ok(keys) => self.keys.extend(keys),
                 Err(reason) => {
                     let kid = key.get("kid").and_then(Value::as_str);
                     let name = kid.map_or_else(|| format!("number {}", at + 1), str::to_owned);
@@ -146,6 +151,12 @@ impl KeySet {
     #[must_use]
     pub fn without_provider(self) -> Self {
         Self { lacks_provider: true, ..self }
+    }
+
+    /// Says why the provider's keys could not be fetched the last time, for the callers who need them.
+    #[must_use]
+    pub fn with_fetch_error(self, fetch_error: Option<String>) -> Self {
+        Self { fetch_error, ..self }
     }
 
     /// Says whom to ask if a token fits none of these keys.
@@ -185,6 +196,11 @@ impl KeySet {
         self.lacks_provider
     }
 
+    /// The refusal of a token whose key the provider may have.
+    pub(super) fn unavailable(&self) -> TokenError {
+        TokenError::NoProviderKeys(self.fetch_error.clone())
+    }
+
     /// The keys that a token with this header may have been signed with. A token or a key without a `kid`
     /// fits every other.
     pub(super) fn find<'a>(
@@ -207,30 +223,37 @@ enum JwksDocument {
     Single(Map<String, Value>),
 }
 
-/// The key if tokens can be verified with it, otherwise the reason why not.
-fn parse_jwk(key: &Value) -> Result<VerificationKey, String> {
+/// The key for each of its algorithms, or the reason why no token can be verified with it.
+fn parse_jwk(key: &Value) -> Result<Vec<VerificationKey>, String> {
     let jwk = Jwk::deserialize(key).map_err(|error| format!("cannot be read: {error}"))?;
     if jwk.common.public_key_use == Some(PublicKeyUse::Encryption) {
         return Err("is for encryption".to_owned());
     }
-    let algorithm = algorithm_of(&jwk)?;
+
+    // Many providers leave `alg` out. All algorithms of one type of key are then safe to allow.
+    let mut algorithms = algorithms_of_type(&jwk)?.to_vec();
+    if let Some(named) = key["alg"].as_str() {
+        algorithms.retain(|algorithm| named.parse().ok() == Some(*algorithm));
+        if algorithms.is_empty() {
+            return Err(format!("is for {named}, which the hub does not verify with such a key"));
+        }
+    }
+
     let decoding = DecodingKey::from_jwk(&jwk).map_err(|error| format!("is damaged: {error}"))?;
-    Ok(VerificationKey::new(jwk.common.key_id, algorithm, decoding))
+    let for_algorithm =
+        |algorithm| VerificationKey::new(jwk.common.key_id.clone(), algorithm, decoding.clone());
+    Ok(algorithms.into_iter().map(for_algorithm).collect())
 }
 
-fn algorithm_of(jwk: &Jwk) -> Result<Algorithm, &'static str> {
-    let by_type = match &jwk.algorithm {
-        AlgorithmParameters::RSA(_) => Algorithm::RS256,
-        AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P256 => Algorithm::ES256,
-        AlgorithmParameters::OctetKeyPair(key) if key.curve == EllipticCurve::Ed25519 => Algorithm::EdDSA,
-        AlgorithmParameters::OctetKey(_) => return Err("is symmetric: use SECRET_KEY for that"),
-        _ => return Err("is none of RSA, P-256 and Ed25519"),
-    };
-    match (jwk.common.key_algorithm, by_type) {
-        (None, _)
-        | (Some(KeyAlgorithm::RS256), Algorithm::RS256)
-        | (Some(KeyAlgorithm::ES256), Algorithm::ES256)
-        | (Some(KeyAlgorithm::EdDSA), Algorithm::EdDSA) => Ok(by_type),
-        _ => Err("is for none of RS256, ES256 and EdDSA"),
+fn algorithms_of_type(jwk: &Jwk) -> Result<&'static [Algorithm], &'static str> {
+    use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
+
+    match &jwk.algorithm {
+        AlgorithmParameters::RSA(_) => Ok(&[RS256, RS384, RS512, PS256, PS384, PS512]),
+        AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P256 => Ok(&[ES256]),
+        AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P384 => Ok(&[ES384]),
+        AlgorithmParameters::OctetKeyPair(key) if key.curve == EllipticCurve::Ed25519 => Ok(&[EdDSA]),
+        AlgorithmParameters::OctetKey(_) => Err("is symmetric: use SECRET_KEY for that"),
+        _ => Err("is none of RSA, P-256, P-384 and Ed25519"),
     }
 }

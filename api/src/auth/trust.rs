@@ -1,6 +1,6 @@
 //! Whose tokens a node accepts at one moment, and the caller that each token stands for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,15 +10,17 @@ use jsonwebtoken::{Algorithm, Header};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::TokenError;
 use super::claims::{self, ClaimNames, RegisteredClaims};
 use super::keys::{KeySet, VerificationKey};
 use super::session::{SESSION_KID, SessionKeys};
+use super::{Mismatch, TokenError, header, no_grant};
 
 /// How far clocks may differ.
 const LEEWAY: Duration = Duration::from_secs(5);
 /// The longest accepted token, in bytes. That holds about 900 groups.
 const MAX_TOKEN_BYTES: usize = 48 << 10;
+/// The member of the claim `events` that makes a token a logout token, also without a `typ`.
+const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 
 /// Further claims that every token must have, unless it is from a named issuer.
 #[derive(Clone, Debug, Default)]
@@ -88,7 +90,7 @@ impl Unverified {
         if token.len() > MAX_TOKEN_BYTES {
             return Err(TokenError::Malformed);
         }
-        let header = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Malformed)?;
+        let header = header::parse(token)?;
         let claims = jsonwebtoken::dangerous::insecure_decode(token).map(|token| token.claims);
 
         // Claims that cannot be read are refused after the signature.
@@ -117,7 +119,7 @@ impl Unverified {
                 result => return result.map(|claims| (claims, key)),
             }
         }
-        Err(if keys.lacks_provider() && !self.is_symmetric() { TokenError::NoProviderKeys } else { failure })
+        Err(if keys.lacks_provider() && !self.is_symmetric() { keys.unavailable() } else { failure })
     }
 }
 
@@ -130,9 +132,7 @@ impl Trust {
 
         if let Some((name, issuer)) = self.named_issuer(&unverified) {
             let (claims, key) = unverified.check_signature(token, &issuer.keys)?;
-            let identity =
-                claims::identity(&claims, name, &issuer.groups_claim).ok_or(TokenError::Subject)?;
-            return with_validity(identity.into_principal(&self.grants), &claims, key);
+            return with_validity(self.principal_from_grants(name, &claims)?, &claims, key);
         }
 
         let checked = unverified.check_signature(token, &self.keys);
@@ -147,31 +147,48 @@ impl Trust {
     }
 
     fn named_issuer(&self, token: &Unverified) -> Option<(&String, &NamedIssuer)> {
-        self.issuers
-            .iter()
-            .find(|(_, issuer)| token.is_from(issuer) && token.registered.is_for(&issuer.audience))
+        self.issuers.iter().find(|(_, issuer)| {
+            token.is_from(issuer) && token.registered.audiences().contains(&issuer.audience)
+        })
     }
 
     /// A token that was meant for a named issuer lacks no key: it has missed that issuer.
     fn true_cause(&self, token: &Unverified, error: TokenError) -> TokenError {
         if token.is_symmetric() || self.issuers.is_empty() || self.keys.has_provider() {
-            error
-        } else if self.issuers.values().any(|issuer| token.is_from(issuer)) {
-            TokenError::Audience
-        } else {
-            TokenError::Issuer
+            return error;
         }
+
+        let same_issuer = self.issuers.values().filter(|issuer| token.is_from(issuer));
+        let audiences: Vec<_> = same_issuer.map(|issuer| &issuer.audience).collect();
+        if audiences.is_empty() {
+            let issuers: BTreeSet<_> = self.issuers.values().map(|issuer| &issuer.issuer).collect();
+            TokenError::Issuer(Mismatch::new(&token.registered.iss, issuers))
+        } else {
+            TokenError::Audience(Mismatch::new(token.registered.audiences(), audiences))
+        }
+    }
+
+    /// The caller of the named issuer `name`, with the rights of its grants.
+    pub(super) fn principal_from_grants(&self, name: &str, claims: &Value) -> Result<Principal, TokenError> {
+        let groups_claim = &self.issuers.get(name).ok_or(TokenError::NoKey)?.groups_claim;
+        let identity = claims::identity(claims, name, groups_claim).ok_or(TokenError::Subject)?;
+
+        let mut principal = identity.into_principal(&self.grants);
+        if let Some(identity) = principal.identity.as_ref().filter(|_| principal.grants.is_empty()) {
+            principal.no_grant_reason = Some(no_grant::explain(identity, claims, groups_claim, &self.grants));
+        }
+        Ok(principal)
     }
 
     /// The caller of a token that carries its own rights.
     fn principal_from_claims(&self, claims: &Value, key: &VerificationKey) -> Result<Principal, TokenError> {
         let Requirements { audience, issuer, claims: provider_names } = &self.requirements;
         let registered = RegisteredClaims::deserialize(claims).map_err(|_| TokenError::Malformed)?;
-        if audience.as_ref().is_some_and(|wanted| !registered.is_for(wanted)) {
-            return Err(TokenError::Audience);
+        if audience.as_ref().is_some_and(|wanted| !registered.audiences().contains(wanted)) {
+            return Err(TokenError::Audience(Mismatch::new(registered.audiences(), audience)));
         }
         if issuer.is_some() && registered.iss != *issuer {
-            return Err(TokenError::Issuer);
+            return Err(TokenError::Issuer(Mismatch::new(&registered.iss, issuer)));
         }
 
         let names = if key.is_cluster_key() { &ClaimNames::default() } else { provider_names };
@@ -198,6 +215,10 @@ fn with_validity(
     claims: &Value,
     key: &VerificationKey,
 ) -> Result<VerifiedToken, TokenError> {
+    if claims["events"].get(LOGOUT_EVENT).is_some() {
+        return Err(TokenError::Type(header::LOGOUT_TYPE));
+    }
+
     let registered = RegisteredClaims::deserialize(claims).map_err(|_| TokenError::Malformed)?;
     let leeway = LEEWAY.as_millis() as i64;
     let until_ms = seconds_to_ms(registered.exp.ok_or(TokenError::NoExpiry)?).saturating_add(leeway);

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hub_core::access::{Grant, Principal};
+use hub_core::access::{Grant, ISSUER_SEPARATOR, Principal};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
+use serde_json::Value;
 
 use super::cache::{TokenCache, hash};
 use super::session::SessionKeys;
 use super::trust::Trust;
-use super::{KeySet, NamedIssuer, Requirements, TokenError};
+use super::{KeySet, LoginCodeError, LoginRequest, NamedIssuer, Requirements, TokenError};
 
 /// Verifies tokens, and caches the results until anything changes that they rest on.
 #[derive(Debug)]
@@ -92,7 +93,7 @@ impl Verifier {
         now: Timestamp,
     ) -> Result<Arc<Principal>, TokenError> {
         let result = self.verify(token, now);
-        if !matches!(result, Err(TokenError::NoKey | TokenError::Signature | TokenError::NoProviderKeys)) {
+        if !matches!(result, Err(TokenError::NoKey | TokenError::Signature | TokenError::NoProviderKeys(_))) {
             return result;
         }
 
@@ -102,16 +103,24 @@ impl Verifier {
         let is_fresh = refresher.refresh().await;
 
         match self.verify(token, now) {
-            Err(TokenError::NoKey) if !is_fresh && !keys.had_key_of(token) => Err(TokenError::NoProviderKeys),
+            Err(TokenError::NoKey) if !is_fresh && !keys.had_key_of(token) => {
+                Err(self.current().provider_keys(token).unwrap_or(keys).unavailable())
+            }
             result => result,
         }
     }
 
     /// Whom a token with a valid signature names, even outside its lifetime. Only for reports: this
     /// authorises nothing.
-    pub(crate) fn holder_of(&self, token: &str) -> Option<Arc<Principal>> {
+    pub fn holder_of(&self, token: &str) -> Option<Arc<Principal>> {
         let verified = self.cache.get(&hash(token)).or_else(|| self.current().verify(token).ok())?;
         Some(verified.principal)
+    }
+
+    /// The claims of a verified token from an identity provider.
+    pub(crate) fn provider_claims(&self, token: &str) -> Option<Value> {
+        self.current().provider_keys(token)?;
+        Some(jsonwebtoken::dangerous::insecure_decode(token).ok()?.claims)
     }
 
     /// A token for the same caller that fits into a cookie. `None` if there is no secret, or the caller's
@@ -119,6 +128,50 @@ impl Verifier {
     pub fn issue_session(&self, caller: &Principal, until: Timestamp) -> Option<String> {
         let trust = self.current();
         trust.sessions.issue(caller, until, &trust)
+    }
+
+    /// The same as a login code, which the command line exchanges for such a token.
+    pub fn issue_login_code(
+        &self,
+        caller: &Principal,
+        login: LoginRequest<'_>,
+        now: Timestamp,
+        until: Timestamp,
+    ) -> Option<String> {
+        let trust = self.current();
+        trust.sessions.issue_login_code(caller, login, (now, until), &trust)
+    }
+
+    /// The token for a login code.
+    ///
+    /// # Errors
+    /// The code is not valid, or `secret` is not that of its login.
+    pub fn redeem_login_code(
+        &self,
+        code: &str,
+        secret: &str,
+        now: Timestamp,
+    ) -> Result<String, LoginCodeError> {
+        self.current().sessions.redeem(code, secret, now)
+    }
+
+    /// The caller of a verified token, with the further claims that its named issuer has about it.
+    ///
+    /// # Errors
+    /// The caller has no named issuer, or the claims name nobody.
+    pub fn with_claims(&self, caller: &Principal, claims: &Value) -> Result<Principal, TokenError> {
+        let identity = caller.identity.as_ref().ok_or(TokenError::Subject)?;
+        let principal = self.current().principal_from_grants(&identity.issuer, claims)?;
+        Ok(Principal { token: caller.token.clone(), ..principal })
+    }
+
+    /// Whether a grant names this service, or this `ISSUER#SUB`.
+    pub(crate) fn has_grant_for(&self, name: &str) -> bool {
+        self.current().grants.iter().any(|grant| {
+            let subject = grant.subject.as_deref().map(|subject| (grant.issuer.as_str(), subject));
+            grant.service.as_ref().is_some_and(|service| service.as_str() == name)
+                || (subject.is_some() && subject == name.split_once(ISSUER_SEPARATOR))
+        })
     }
 
     /// Whether none of the caller's grants was withdrawn or changed since its token was verified.

@@ -10,7 +10,6 @@ use axum::http::request::Parts;
 use hub_core::access::{Principal, Scope};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_core::message::{Message, Record};
 
 use super::cookie::session_token;
 use crate::auth::{Access, TokenError};
@@ -45,12 +44,7 @@ impl Caller {
             }
             Access::Tokens(verifier) => verifier,
         };
-        let token = if parts.headers.contains_key(AUTHORIZATION) {
-            bearer_token(&parts.headers)
-        } else {
-            session_token(parts)
-        };
-        let token = token.ok_or_else(no_token)?;
+        let token = presented_token(parts).ok_or_else(no_token)?;
         let verified = verifier.verify_with_fresh_keys(token, hub.clock.wall()).await;
 
         // The log and the overview name the holder of an expired token, too.
@@ -63,7 +57,7 @@ impl Caller {
             note_caller(parts, holder);
         }
 
-        let mut principal = verified.map_err(|error| token_problem(error, token))?;
+        let mut principal = verified.map_err(|error| token_problem(&error, token))?;
         if hub.view.with(|state| state.revocations.covers(&principal)) {
             return Err(Problem::new(code::REVOKED_TOKEN, "the token is revoked"));
         }
@@ -100,16 +94,10 @@ impl Caller {
     /// Refuses a caller of a named issuer that no grant names. Any pod of a cluster, or any employee, can get
     /// such a token.
     pub(crate) fn require_grant(&self) -> Result<(), Problem> {
-        let Some(identity) = self.0.identity.as_ref().filter(|_| self.0.grants.is_empty()) else {
-            return Ok(());
-        };
-
-        let detail = format!(
-            "the token is valid, but auth.grants has no grant of the issuer {} for the subject {:?} or one of its groups; once a \
-             group has one, sign in to the console again",
-            identity.issuer, identity.subject
-        );
-        Err(Problem::new(code::SCOPE, detail))
+        self.0
+            .no_grant_reason
+            .as_ref()
+            .map_or(Ok(()), |reason| Err(Problem::new(code::SCOPE, reason.clone())))
     }
 
     /// Requires at least one of `scopes`.
@@ -176,41 +164,20 @@ impl Caller {
         );
         Err(Problem::new(code::SCOPE, detail).required_scope(Scope::TopicsManage))
     }
-
-    /// Whether the caller may see the state of every message.
-    pub(crate) fn can_see_all(&self) -> bool {
-        self.0.has_scope(Scope::MessagesAdmin) || self.0.has_scope(Scope::MessagesTrack)
-    }
-
-    /// Whether the message exists for the caller: it sees all, is its sender or target, or manages that
-    /// target.
-    pub(crate) fn can_see(&self, message: &Message) -> bool {
-        self.can_see_all()
-            || self.0.is_service(&message.sender)
-            || self.is_target_of(message)
-            || self.0.manages(&message.target)
-    }
-
-    /// A publication is for no service, even if it was accepted after its topic was deleted.
-    pub(crate) fn is_target_of(&self, message: &Message) -> bool {
-        self.0.is_target(&message.target, message.created_at) && message.topic_as_of().is_none()
-    }
-
-    /// Whether the caller may see what the message says, too. Its target and its manager may only once it is
-    /// released.
-    pub(crate) fn can_read_content(&self, record: &Record) -> bool {
-        let message = &record.message;
-        let is_party =
-            self.0.is_service(&message.sender) || (self.is_target_of(message) && !record.may_be_unreleased());
-        self.0.has_scope(Scope::MessagesAdmin)
-            || (self.0.has_scope(Scope::MessagesRead) && is_party)
-            || (self.0.manages(&message.target) && !record.may_be_unreleased())
-    }
 }
 
 fn note_caller(parts: &Parts, principal: Arc<Principal>) {
     if let Some(slot) = parts.extensions.get::<CallerSlot>() {
         slot.set(principal);
+    }
+}
+
+/// The token of a request: the one in `Authorization`, or without that header the one of a browser's session.
+pub(crate) fn presented_token(parts: &Parts) -> Option<&str> {
+    if parts.headers.contains_key(AUTHORIZATION) {
+        bearer_token(&parts.headers)
+    } else {
+        session_token(parts)
     }
 }
 
@@ -241,10 +208,10 @@ fn no_token() -> Problem {
     Problem::new(code::NO_TOKEN, "the call needs `Authorization: Bearer TOKEN`")
 }
 
-fn token_problem(error: TokenError, token: &str) -> Problem {
+fn token_problem(error: &TokenError, token: &str) -> Problem {
     match error {
         TokenError::Expired | TokenError::NotYetValid => Problem::new(code::EXPIRED_TOKEN, error.to_string()),
-        TokenError::NoProviderKeys => {
+        TokenError::NoProviderKeys(_) => {
             Problem::new(code::NO_PROVIDER_KEYS, error.to_string()).retry_after(JWKS_RETRY_AFTER)
         }
         _ => Problem::new(code::BAD_TOKEN, error.describe(token)),

@@ -12,7 +12,7 @@ pub(crate) use body::{
     MediaType, has_no_body, is_json, read_body, read_optional_body, read_priority_body, reject_body,
     reject_untyped_body,
 };
-pub(crate) use caller::{Caller, bearer_token};
+pub(crate) use caller::{Caller, bearer_token, presented_token};
 pub(crate) use conditions::{IfMatch, has_current_etag, if_match, if_none_match_any, reject_preconditions};
 pub use cookie::SESSION_COOKIE;
 pub(crate) use cookie::{MAX_TOKEN_BYTES, session_cookie};

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderValue;
 use axum::response::{IntoResponse, Response};
-use hub_core::access::Scope;
+use hub_core::access::{Actor, Scope};
 use hub_core::audit::{Filter, Record};
 use hub_core::port::Consistency;
 use hub_core::time::Timestamp;
@@ -42,6 +42,12 @@ pub struct AuditView {
     /// Who: the subject of the token. For a named issuer: `ISSUER#SUB`, and the person's address or name.
     #[schema(value_type = String)]
     pub actor: Arc<str>,
+    /// The part of `actor` that never changes: the subject, or `ISSUER#SUB`.
+    #[schema(required = false)]
+    pub actor_id: String,
+    /// The address or name in `actor`, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub actor_name: Option<String>,
     /// The action.
     #[schema(value_type = String, example = "breaker.force_open")]
     pub action: Arc<str>,
@@ -58,7 +64,9 @@ pub struct AuditView {
 impl From<Record> for AuditView {
     fn from(record: Record) -> Self {
         let Record { id, at, actor, action, target, reason } = record;
-        Self { id, at, actor, action, target, reason }
+        let parts = Actor::parse(&actor);
+        let (actor_id, actor_name) = (parts.id.to_owned(), parts.name.map(str::to_owned));
+        Self { id, at, actor, actor_id, actor_name, action, target, reason }
     }
 }
 
@@ -78,14 +86,15 @@ pub struct AuditPage {
 /// recorded, even if a node fails meanwhile. Every other action has two records: `ACTION.asked` for the
 /// request, then `ACTION` if it succeeded or `ACTION.refused` if not. If neither follows, the outcome is
 /// unknown. While the message store does not answer, operators can still act, but only the node's log records
-/// it. What a service does for itself is listed only if it concerns an operator's decision.
+/// it. What a service does for itself is listed only if it concerns an operator's decision, or if a person
+/// speaks for the service.
 #[utoipa::path(
     get,
     path = "/api/v1/audit",
     operation_id = "listAudit",
     tag = "audit",
     params(
-        ("actor" = Option<String>, Query, description = "By this operator."),
+        ("actor" = Option<String>, Query, description = "With this `actor`, `actor_id` or `actor_name`. The name may be in upper or lower case."),
         ("action" = Option<String>, Query, description = "This action, for example `breaker.force_open`."),
         ("target" = Option<String>, Query, description = "On this service, message or node."),
         ("after" = Option<String>, Query, description = "At or after.", format = DateTime),

@@ -226,6 +226,12 @@ impl ChangeRequest {
         done
     }
 
+    /// Whether the audit log leaves a change out. `is_own` says that the caller's service makes it for
+    /// itself, which is routine for a workload, but not for a person who speaks for that service.
+    pub(crate) fn is_routine(&self, is_own: bool) -> bool {
+        is_own && !self.caller.0.is_person()
+    }
+
     /// Adds a record that has details of the change in the place of a reason.
     pub(crate) async fn audit_details(&self, hub: &Hub, action: &str, target: impl Display, details: String) {
         let record = self.audit_record(hub, action.into(), target.to_string().into());

@@ -13,8 +13,9 @@ pub use groups::{DeadLetterFilter, DeadLetterGroup, DeadLetterGroups};
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::job::Action;
-use hub_core::message::{Filter, Status};
-use hub_core::port::{DeadLetterOutcome, StoreError};
+use hub_core::message::{Filter, Record, Status};
+use hub_core::port::DeadLetterOutcome;
+use hub_core::time::Timestamp;
 use hub_types::command;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -23,12 +24,12 @@ use utoipa_axum::routes;
 
 use super::control::ChangeRequest;
 use super::message::{
-    MessagePage, MessageView, READERS, authorize_change, conflict, find, list_query, page_response, show,
+    MessagePage, MessageView, Narrowing, READERS, TIME, authorize_change, conflict, find, list_query, search,
+    search_response, show,
 };
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
 use crate::parameters::{ConsistencyParam, ReasonHeader};
-use crate::port_errors::read_problem;
 use crate::problem::Problem;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
@@ -69,7 +70,9 @@ pub struct DeadLetterView {
         ("correlation_id" = Option<String>, Query, description = "With this `metadata.correlation_id`."),
         ("reason" = Option<crate::enums::DeadReason>, Query, description = "Given up for this reason.", example = "exhausted"),
         ("error" = Option<String>, Query, description = "With exactly this `error_message`; `none`: without one."),
-        ("target_reason" = Option<String>, Query, description = "With exactly this `target_reason`; `none`: without one."),
+        ("target_reason" = Option<String>, Query, description = "With this `target_reason`, or one that fits the pattern which a group shows; `none`: without one."),
+        ("died_after" = Option<String>, Query, description = "Dead since this time or later.", format = DateTime),
+        ("died_before" = Option<String>, Query, description = "Dead since before this time.", format = DateTime),
         ("created_after" = Option<String>, Query, description = "Accepted at or after.", format = DateTime),
         ("created_before" = Option<String>, Query, description = "Accepted before.", format = DateTime),
         ("limit" = Option<u32>, Query, description = "1 to 500; default 50.", minimum = 1, maximum = 500),
@@ -79,21 +82,19 @@ pub struct DeadLetterView {
 )]
 async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -> Result<Response, Problem> {
     let cause = groups::CauseFilter::from_params(&mut params, &caller)?;
-    let query = list_query(&hub, params, &caller, "service", Some(Status::DeadLetter)).await?;
-    let filter = Filter { dead_reason: cause.reason, error: cause.error, ..query.filter };
+    let [died_after, died_before] =
+        ["died_after", "died_before"].map(|name| params.parsed::<Timestamp>(name, TIME));
+    let mut query = list_query(&hub, params, &caller, "service", Some(Status::DeadLetter)).await?;
+    query.filter = Filter { dead_reason: cause.reason, error: cause.error.clone(), ..query.filter };
 
-    let deadline = hub.deadline();
-    let read = async {
-        let mut page = hub.store.list(&filter, query.after, query.limit).await?;
-        hub.store.load_last_attempts(&mut page.items, deadline).await?;
-        Ok::<_, StoreError>(page)
+    let is_match = |record: &Record| {
+        let died_at = record.processed_at.unwrap_or(record.message.created_at);
+        died_after.is_none_or(|after| died_at >= after)
+            && died_before.is_none_or(|before| died_at < before)
+            && cause.matches_target_reason(&caller, record)
     };
-    let mut page = hub.store_call(deadline, read).await.map_err(read_problem)?;
-
-    if let Some(wanted) = cause.target_reason {
-        page.items.retain(|record| record.target_reason().unwrap_or_default() == *wanted);
-    }
-    page_response(&caller, &hub.view.current(), &page)
+    let found = search(&hub, &query, Narrowing::LastAttempt(&is_match)).await?;
+    search_response(&caller, &hub.view.current(), &found)
 }
 
 /// Show a dead letter

@@ -1,21 +1,23 @@
-//! What a caller may do to one service or topic without a scope for all: as its manager, or as the target of
-//! a dead letter. Every route that allows this asks here. Any other route needs its scope.
+//! What a caller may see and do without a scope for all services: as a party to a message, or as a manager.
+//! Every route that allows this asks here. Any other route needs its scope.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use hub_core::access::Scope;
+use hub_core::access::{Actor, Scope};
 use hub_core::breaker::{self, Initiator, Mode, TransitionReason};
 use hub_core::control::{BreakerChange, State};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_core::job::{Action, Job, JobSpec};
-use hub_core::message::{Record, Status};
-use hub_core::port::Backlog;
+use hub_core::message::{Message, Record, Status};
+use hub_core::port::StoreError;
+use hub_core::schedule::Schedule;
 use hub_types::access::MANAGER_PREFIX;
 
 use super::control::{ChangeRequest, audit_text};
 use crate::extract::Caller;
+use crate::hub::Hub;
 use crate::problem::Problem;
 
 /// The scopes of a service that gets messages, as opposed to a token that only reads or sends.
@@ -61,16 +63,59 @@ impl Caller {
         }
     }
 
-    /// The managed names that can have messages, as far as the registry, the backlogs and the patterns show
-    /// them.
-    pub(super) fn managed_targets(
-        &self,
-        state: &State,
-        backlogs: &[(ServiceName, Backlog)],
-    ) -> BTreeSet<ServiceName> {
-        let known = state.services.keys().chain(backlogs.iter().map(|(name, _)| name));
-        let literal = self.0.manages.iter().filter_map(|pattern| pattern.parse().ok());
-        known.filter(|name| self.0.manages(name)).cloned().chain(literal).collect()
+    /// The managed names that can have messages. A pattern with `*` stands for the names that the registry
+    /// or the store knows.
+    pub(super) async fn managed_services(&self, hub: &Hub) -> Result<Vec<ServiceName>, StoreError> {
+        let mut names: BTreeSet<ServiceName> =
+            self.0.manages.iter().filter_map(|pattern| pattern.parse().ok()).collect();
+
+        if self.0.manages.iter().any(|pattern| pattern.contains('*')) {
+            let stored = async { tokio::try_join!(hub.store.backlogs(), hub.store.senders()) };
+            let (backlogs, senders) = hub.store_call(hub.deadline(), stored).await?;
+            let state = hub.view.current();
+            let known = state.services.keys().chain(backlogs.iter().map(|(name, _)| name)).chain(&senders);
+            names.extend(known.filter(|name| self.0.manages(name)).cloned());
+        }
+        Ok(names.into_iter().collect())
+    }
+
+    /// Whether the caller may see the state of every message.
+    pub(super) fn can_see_all(&self) -> bool {
+        self.0.has_scope(Scope::MessagesAdmin) || self.0.has_scope(Scope::MessagesTrack)
+    }
+
+    /// Whether the message exists for the caller: it sees all, or is or manages its sender or its target.
+    pub(super) fn can_see(&self, message: &Message) -> bool {
+        self.can_see_all()
+            || self.0.is_service(&message.sender)
+            || self.is_target_of(message)
+            || self.0.manages(&message.sender)
+            || self.0.manages(&message.target)
+    }
+
+    /// A publication is for no service, even if it was accepted after its topic was deleted.
+    pub(super) fn is_target_of(&self, message: &Message) -> bool {
+        self.0.is_target(&message.target, message.created_at) && message.topic_as_of().is_none()
+    }
+
+    /// Whether the caller may see what the message says, too. Its target and the target's manager may only
+    /// once it is released, and the sender's manager never.
+    pub(super) fn can_read_content(&self, record: &Record) -> bool {
+        let message = &record.message;
+        let is_party =
+            self.0.is_service(&message.sender) || (self.is_target_of(message) && !record.may_be_unreleased());
+        self.0.has_scope(Scope::MessagesAdmin)
+            || (self.0.has_scope(Scope::MessagesRead) && is_party)
+            || (self.0.manages(&message.target) && !record.may_be_unreleased())
+    }
+
+    /// Whether the caller may see a schedule. Only its sender sees its content.
+    pub(super) fn can_see_schedule(&self, schedule: &Schedule) -> bool {
+        let sender = &schedule.definition.message.sender;
+        self.can_see_all()
+            || self.0.has_scope(Scope::ClusterAdmin)
+            || self.0.is_service(sender)
+            || self.0.manages(sender)
     }
 
     /// Whether the caller may do this to the messages for some target, without being their sender.
@@ -108,7 +153,7 @@ impl Caller {
     }
 
     pub(super) fn can_see_job(&self, job: &Job) -> bool {
-        self.0.has_scope(Scope::MessagesAdmin) || self.may_run(&job.spec) || job.spec.by == self.author_name()
+        self.0.has_scope(Scope::MessagesAdmin) || self.may_run(&job.spec) || self.has_started(job)
     }
 
     /// Of the jobs that it sees, a service stops its own, and a manager also those of the service and of
@@ -118,7 +163,7 @@ impl Caller {
         let managed = selector.target.as_ref().filter(|target| self.0.manages(target));
         let is_of_team =
             managed.is_some_and(|target| by.starts_with(MANAGER_PREFIX) || **by == *target.as_str());
-        if self.0.has_scope(Scope::MessagesAdmin) || *by == self.author_name() || is_of_team {
+        if self.0.has_scope(Scope::MessagesAdmin) || self.has_started(job) || is_of_team {
             return Ok(());
         }
 
@@ -127,8 +172,7 @@ impl Caller {
     }
 
     pub(super) fn require_room_for_job(&self, state: &State) -> Result<(), Problem> {
-        let name = self.author_name();
-        if state.jobs.running().filter(|job| job.spec.by == name).count() < MAX_JOBS_PER_MANAGER {
+        if state.jobs.running().filter(|job| self.has_started(job)).count() < MAX_JOBS_PER_MANAGER {
             return Ok(());
         }
         Err(Problem::new(
@@ -150,6 +194,11 @@ impl Caller {
             self.0.subject
         );
         Err(Problem::new(code::SCOPE, detail).required_scope(Scope::ClusterAdmin))
+    }
+
+    /// The tokens of one person do not all have the same name.
+    fn has_started(&self, job: &Job) -> bool {
+        Actor::parse(&job.spec.by).id == Actor::parse(&self.author_name()).id
     }
 
     fn acts_as_target(&self) -> bool {

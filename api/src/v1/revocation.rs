@@ -1,5 +1,7 @@
 //! Revoking tokens, and listing and lifting revocations.
 
+mod warning;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use hub_core::access::{Revocation, RevocationKey, Scope};
+use hub_core::access::{Actor, Revocation, RevocationKey, Scope};
 use hub_core::control::{AccessCommand, Command, Reply};
 use hub_core::error::{FieldError, code};
 use hub_core::time::Timestamp;
@@ -38,6 +40,14 @@ fn revocation_key(input: &RevocationInput) -> Result<RevocationKey, FieldError> 
         (None, Some(name)) => Ok(RevocationKey::Subject { name: claim_value("/subject", name)? }),
         (None, None) => Err(FieldError::invalid("/token_id", "is required, unless there is a `subject`")),
         (Some(_), Some(_)) => Err(FieldError::invalid("/subject", "cannot be combined with `token_id`")),
+    }
+}
+
+/// People copy an actor from the audit log, with its name. Its id is what all its tokens have.
+fn without_actor_name(key: RevocationKey) -> RevocationKey {
+    match key {
+        RevocationKey::Subject { name } => RevocationKey::Subject { name: Actor::parse(&name).id.into() },
+        token @ RevocationKey::Token { .. } => token,
     }
 }
 
@@ -76,6 +86,10 @@ struct RevocationView<'a> {
     /// Why.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
+    /// Only when it is made: why it may revoke nothing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    warnings: Vec<String>,
 }
 
 impl<'a> From<&'a Revocation> for RevocationView<'a> {
@@ -90,6 +104,7 @@ impl<'a> From<&'a Revocation> for RevocationView<'a> {
             revoked_at: revocation.at,
             by: &revocation.by,
             reason: revocation.reason.as_deref(),
+            warnings: Vec::new(),
         }
     }
 }
@@ -140,7 +155,7 @@ async fn revoke(
 
     let body = read_priority_body(&hub, &change.headers, body).await?;
     let input: RevocationInput = json::deserialize(&body.bytes)?;
-    let key = revocation_key(&input).map_err(|error| Problem::fields(vec![error]))?;
+    let key = without_actor_name(revocation_key(&input).map_err(|error| Problem::fields(vec![error]))?);
 
     let age = until.map_or(Duration::ZERO, |until| hub.clock.now().since(until));
     let wanted = hub.clock.wall().minus(age).as_millis().div_euclid(1_000);
@@ -154,14 +169,17 @@ async fn revoke(
     let work = change.propose(&hub, command, hub.deadline());
     let changed = change.audited(&hub, "token.revoke", &revocation.key, work).await?;
 
-    // `iat` counts whole seconds, so a replacement from this second would be revoked, too.
-    if matches!(revocation.key, RevocationKey::Subject { .. }) {
+    let mut view = RevocationView::from(&revocation);
+    if let RevocationKey::Subject { name } = &revocation.key {
+        view.warnings.extend(warning::about_subject(&hub, name).await);
+
+        // `iat` counts whole seconds, so a replacement from this second would be revoked, too.
         let next_second = Timestamp::from_millis((issued_until + 1) * 1_000);
         tokio::time::sleep(next_second.since(hub.clock.wall()).min(Duration::from_secs(1))).await;
     }
 
     let status = if changed.reply == Reply::Changed(1) { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(change_response(&hub, changed.index, (status, Json(RevocationView::from(&revocation)))))
+    Ok(change_response(&hub, changed.index, (status, Json(view))))
 }
 
 /// List revocations
@@ -220,6 +238,10 @@ async fn lift(
             format!("in the query: `{}` {detail}", pointer.trim_start_matches('/')),
         )
     })?;
+
+    // Earlier versions stored an actor's whole text.
+    let is_stored = hub.view.with(|state| state.revocations.0.contains_key(&key));
+    let key = if is_stored { key } else { without_actor_name(key) };
 
     let work = async {
         let command = Command::Access(AccessCommand::Lift { key: key.clone() });

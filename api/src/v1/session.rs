@@ -6,18 +6,23 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, SET_COOKIE};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::{Grant, Principal};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use serde::Serialize;
+use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use super::control::{ChangeRequest, write_audit_records};
 use crate::auth::Access;
-use crate::extract::{Caller, MAX_TOKEN_BYTES, Params, bearer_token, reject_body, session_cookie};
+use crate::extract::{
+    Caller, MAX_TOKEN_BYTES, Params, bearer_token, presented_token, reject_body, session_cookie,
+};
 use crate::hub::Hub;
 use crate::problem::Problem;
 
@@ -36,7 +41,7 @@ pub(super) struct SessionView {
     /// The person's address or name, if that token has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
-    /// The groups in that token. A session has only those with a grant.
+    /// The groups in that token. The session of a person with many groups has only those with a grant.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     groups: Vec<String>,
@@ -59,6 +64,13 @@ pub(super) struct SessionView {
     scopes: Vec<&'static str>,
     /// Whether calls need a token. If they do not, everybody may do everything.
     needs_token: bool,
+    /// Why no grant applies to a token of a named issuer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    no_grant_reason: Option<String>,
+    /// All claims of a token from an identity provider. A session has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    claims: Option<Value>,
 }
 
 /// An entry of the setting `auth.grants`.
@@ -109,9 +121,14 @@ async fn who(
     State(hub): State<Arc<Hub>>,
     Caller(caller): Caller,
     params: Params,
+    parts: Parts,
 ) -> Result<Json<SessionView>, Problem> {
     params.finish()?;
 
+    let claims = match &hub.access {
+        Access::Tokens(verifier) => presented_token(&parts).and_then(|token| verifier.provider_claims(token)),
+        Access::Open(_) => None,
+    };
     let identity = caller.identity.as_ref();
     Ok(Json(SessionView {
         identity: identity.map(|identity| identity.qualified_subject()),
@@ -124,6 +141,8 @@ async fn who(
         token_id: caller.token.as_ref().and_then(|token| token.id.clone()),
         scopes: caller.scopes.iter().map(|scope| scope.as_str()).collect(),
         needs_token: matches!(hub.access, Access::Tokens(_)),
+        no_grant_reason: caller.no_grant_reason.clone(),
+        claims,
     }))
 }
 
@@ -142,23 +161,30 @@ async fn who(
 )]
 async fn sign_in(
     State(hub): State<Arc<Hub>>,
-    Caller(caller): Caller,
-    headers: HeaderMap,
+    change: ChangeRequest,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
     params.finish()?;
     reject_body(&hub, body).await?;
 
-    let token = bearer_token(&headers);
+    let ChangeRequest { caller: Caller(caller), headers, .. } = &change;
+    let token = bearer_token(headers);
     let shortened =
-        token.filter(|token| token.len() > MAX_TOKEN_BYTES).and_then(|_| session_token(&hub, &caller));
+        token.filter(|token| token.len() > MAX_TOKEN_BYTES).and_then(|_| session_token(&hub, caller));
     let token = shortened.as_deref().or(token);
     if token.is_some_and(|token| token.len() > MAX_TOKEN_BYTES) {
         let detail = format!("browsers keep no cookie for a token of more than {MAX_TOKEN_BYTES} bytes");
         return Err(Problem::new(code::TOO_LARGE, detail));
     }
-    Ok(cookie_response(token.and_then(|token| session_cookie(&headers, Some(token)))))
+
+    // So the log knows each person who may need a revocation, even one who has changed nothing.
+    if let Some(identity) = caller.identity.as_ref().filter(|_| caller.is_person() && caller.has_any_right())
+    {
+        let record = change.audit_record(&hub, "session.sign_in".into(), identity.issuer.as_str().into());
+        write_audit_records(&hub, vec![record]).await;
+    }
+    Ok(cookie_response(token.and_then(|token| session_cookie(headers, Some(token)))))
 }
 
 /// A short token that ends with the caller's own.

@@ -4,7 +4,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use aws_lc_rs::rand::SystemRandom;
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair,
+};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hub_api::auth::{Grant, KeyError, KeySet, Requirements, TokenError, Verifier, issue};
@@ -288,6 +290,21 @@ fn keys_of_an_identity_provider() {
 }
 
 #[test]
+fn a_key_on_the_curve_p384_verifies_es384() {
+    let pair = EcdsaKeyPair::generate(&ECDSA_P384_SHA384_FIXED_SIGNING).unwrap();
+    let (x, y) = pair.public_key().as_ref()[1..].split_at(48);
+    let jwk =
+        json!({"kty": "EC", "crv": "P-384", "x": URL_SAFE_NO_PAD.encode(x), "y": URL_SAFE_NO_PAD.encode(y)});
+    let verifier =
+        Verifier::new(KeySet::default().with_jwks(&jwk.to_string()).unwrap(), Requirements::default());
+
+    let token =
+        signed("ES384", "ec", |text| pair.sign(&SystemRandom::new(), text).unwrap().as_ref().to_vec());
+
+    assert_eq!(verifier.verify(&token, Timestamp::from_millis(NOW_MS)).unwrap().subject, claims()["sub"]);
+}
+
+#[test]
 fn keys_that_are_refused() {
     assert!(matches!(KeySet::default().with_secret(&[0; 31]), Err(KeyError::ShortSecret(31))));
     for (jwks, expected) in [
@@ -295,12 +312,12 @@ fn keys_that_are_refused() {
         (r#"{"keys":[]}"#, "key set holds no key that can be used"),
         (r#"{"keys":[{"kty":"oct","kid":"s","k":"AAAA"}]}"#, "key s is symmetric: use SECRET_KEY"),
         (
-            r#"{"kty":"EC","crv":"P-384","kid":"e","x":"AA","y":"AA"}"#,
-            "key e is none of RSA, P-256 and Ed25519",
+            r#"{"kty":"EC","crv":"P-521","kid":"e","x":"AA","y":"AA"}"#,
+            "key e is none of RSA, P-256, P-384 and Ed25519",
         ),
         (
-            r#"{"keys":[{"kty":"RSA","alg":"RS512","n":"AQAB","e":"AQAB"},{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"}]}"#,
-            "key number 1 is for none of RS256, ES256 and EdDSA; key number 2 is for encryption",
+            r#"{"keys":[{"kty":"RSA","alg":"ES256","n":"AQAB","e":"AQAB"},{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"}]}"#,
+            "key number 1 is for ES256, which the hub does not verify with such a key; key number 2 is for encryption",
         ),
     ] {
         let error = KeySet::default().with_jwks(jwks).unwrap_err().to_string();
@@ -321,8 +338,15 @@ fn audience_and_issuer() {
         issue(SECRET, &Grant { subject: "shop", scopes, issued_at: now, lifetime, audience, issuer }).unwrap()
     };
     assert!(verifier.verify(&make(Some("hub"), Some("idp")), now).is_ok());
-    assert_eq!(verifier.verify(&make(None, Some("idp")), now), Err(TokenError::Audience));
-    assert_eq!(verifier.verify(&make(Some("hub"), None), now), Err(TokenError::Issuer));
+    let refusal = |audience, issuer| verifier.verify(&make(audience, issuer), now).unwrap_err().to_string();
+    assert_eq!(
+        refusal(None, Some("idp")),
+        r#"token is for another audience: its aud is missing, and the hub expects "hub""#
+    );
+    assert_eq!(
+        refusal(Some("hub"), Some("idp/")),
+        r#"token is from another issuer: its iss is "idp/", but the hub expects "idp""#
+    );
     let several = hs256(&json!({"sub": "a", "exp": NOW_S + 60, "aud": ["x", "hub"], "iss": "idp"}));
     assert!(verifier.verify(&several, now).is_ok());
 }

@@ -159,6 +159,23 @@ const MANAGED_LISTS: &[(&str, &str, &str)] = &[
     ("getOverview", "GET /overview", "stock"),
 ];
 
+/// What the manager of `shop` sees of that which `shop` has sent, started and scheduled: the text in the last
+/// column, and no content.
+const SENT: &[(&str, &str, &str)] = &[
+    ("getMessage", "GET /messages/DEAD", "DEAD"),
+    ("getMessage", "GET /messages/HELD", "HELD"),
+    ("getDeadLetter", "GET /dead-letters/DEAD", "DEAD"),
+    ("listMessages", "GET /messages?target_service=stock", "OPEN"),
+    ("listDeadLetters", "GET /dead-letters", "DEAD"),
+    ("getTimeline", "GET /timeline?correlation_id=order-7", "DEAD"),
+    ("getTimeline", "GET /timeline?correlation_id=saga:SAGA", "SAGA"),
+    ("getSaga", "GET /sagas/SAGA", "SAGA"),
+    ("listSagas", "GET /sagas", "SAGA"),
+    ("getSchedule", "GET /schedules/NAME", "every_seconds"),
+    ("listSchedules", "GET /schedules", "every_seconds"),
+    ("getOverview", "GET /overview", "stock has dead letters from shop"),
+];
+
 const TEAM: &[&str] = &["sto*", "orders"];
 const OTHER_TEAM: &[&str] = &["blog", "stock-*"];
 const REASON: &str = r#"{"reason": "repair"}"#;
@@ -381,9 +398,79 @@ async fn lists_show_a_manager_only_its_own() {
 }
 
 #[tokio::test]
+async fn the_manager_of_a_sender_sees_the_state_of_its_work_but_no_content_and_another_team_nothing() {
+    let world = World::managed().await;
+
+    for (_, line, text) in SENT {
+        let own = world.manage(&["sh*"], line, "").await.expect(200).text();
+        assert!(own.contains(&world.fill(text)) && !own.contains("secret"), "{line}: {own}");
+
+        let foreign = world.manage(OTHER_TEAM, line, "").await;
+        assert!(
+            foreign.status == 404 || !foreign.text().contains(&world.fill(text)),
+            "{line}: {}",
+            foreign.text()
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_manager_of_a_sender_repairs_nothing_at_another_team() {
+    let world = World::managed().await;
+
+    for (line, body) in [
+        ("POST /dead-letters/DEAD/replay", ""),
+        ("DELETE /dead-letters/DEAD", ""),
+        ("DELETE /messages/OPEN", ""),
+        ("POST /dead-letters/jobs", r#"{"action": "replay", "filter": {"ids": ["DEAD"]}}"#),
+        ("POST /dead-letters/jobs", r#"{"action": "replay", "dry_run": true, "filter": {"sender": "shop"}}"#),
+        ("POST /schedules/NAME/run", ""),
+    ] {
+        assert_eq!(world.manage(&["shop"], line, body).await.status, 403, "{line} {body}");
+    }
+}
+
+#[tokio::test]
+async fn a_pattern_covers_a_sender_that_has_never_registered() {
+    let world = World::managed().await;
+    let message = json!({"sender_service": "web-eu", "target_service": "printer"});
+    let id = world.harness.send("", message).await.expect(202).json()["id"].take();
+
+    let listed = world.manage(&["web-*"], "GET /messages", "").await.expect(200).json();
+
+    assert_eq!(listed["items"].as_array().unwrap().iter().map(|item| &item["id"]).collect::<Vec<_>>(), [&id]);
+}
+
+#[tokio::test]
+async fn the_overview_of_a_senders_manager_names_the_service_that_holds_its_messages_up() {
+    let world = World::managed().await;
+
+    let overview = world.manage(&["shop"], "GET /overview", "").await.expect(200).json();
+
+    let mut findings = overview["findings"].as_array().unwrap().iter();
+    let finding =
+        findings.find(|finding| finding["action"] == world.fill("message-hub messages get OPEN")).unwrap();
+    let explanation = finding["explanation"].as_str().unwrap();
+    assert!(
+        explanation.starts_with("stock holds up messages from shop: ") && explanation.contains("paused"),
+        "{finding}"
+    );
+}
+
+#[tokio::test]
+async fn a_schedule_that_a_rule_refuses_is_a_finding_for_the_manager_of_its_sender_only() {
+    let world = World::of("rogue", "enforce").await;
+
+    for (team, is_shown) in [(&["rogue"][..], true), (OTHER_TEAM, false)] {
+        let overview = world.manage(team, "GET /overview", "").await.expect(200).text();
+        assert_eq!(overview.contains("the schedule rogue does not fire"), is_shown, "{overview}");
+    }
+}
+
+#[tokio::test]
 async fn every_other_operation_refuses_even_a_manager_of_everything() {
     let world = World::managed().await;
-    let rows = [MANAGED, MANAGED_LISTS].concat().into_iter().map(|(id, ..)| id);
+    let rows = [MANAGED, MANAGED_LISTS, SENT].concat().into_iter().map(|(id, ..)| id);
     // Only the manager of a saga's sender aborts it, which `saga_signals` tests.
     let allowed: BTreeSet<_> =
         rows.chain(["getSession", "signIn", "signOut", "abortSaga", "abortSagaByKey"]).collect();

@@ -21,7 +21,7 @@ async fn a_browser_signs_in_and_watches() {
     let signed =
         harness.call(Call::post(SESSION).token(&token("shop", &[Scope::ServicesRead]))).await.expect(204);
     let set = signed.header("set-cookie").unwrap();
-    assert!(set.contains("; HttpOnly; SameSite=Strict; Secure"), "{set}");
+    assert!(set.contains("; HttpOnly; SameSite=Lax; Secure"), "{set}");
     let cookie = set.split(';').next().unwrap();
     let page = |call: Call| call.header("cookie", cookie).header("sec-fetch-site", "same-origin");
     harness.call(page(Call::get(WATCH))).await.expect(200);

@@ -5,8 +5,11 @@ use hub_core::delivery::AttemptOutcome;
 use hub_core::error::code;
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{Attempt, Record, Status};
+use hub_core::time::Timestamp;
 use serde_json::{Value, json};
 
+use crate::access::hs256;
+use crate::fakes::NOW_MS;
 use crate::harness::{Call, Harness, admin, token};
 
 const DEAD_LETTERS: &str = "/api/v1/dead-letters";
@@ -171,13 +174,18 @@ async fn unknown_causes_and_parameters_are_refused() {
 
 /// Two fail validation, one of the same type has another reason, and one of another type has no handler.
 async fn with_mixed_causes() -> Harness {
-    let harness = Harness::new();
-    for (message_type, response) in [
+    let letters = [
         ("created", r#"{"error": "Validation failed", "request": 1}"#),
         ("created", r#"{"error": "Validation failed", "request": 2}"#),
         ("created", "Validation failed twice"),
         ("levelled", "no handler"),
-    ] {
+    ];
+    with_dead_letters(Harness::new(), &letters).await
+}
+
+/// Adds a dead letter from `shop` to `stock` for each type and response.
+async fn with_dead_letters(harness: Harness, letters: &[(&str, &str)]) -> Harness {
+    for &(message_type, response) in letters {
         let id = dead_letter(&harness, Some(("message_type", json!(message_type)))).await;
         let mut records = harness.fakes.store.records.lock();
         let record = records.get_mut(&id.parse::<MessageId>().unwrap()).unwrap();
@@ -235,4 +243,63 @@ async fn a_caller_that_may_not_read_contents_learns_nothing_of_the_reasons() {
         .call(Call::get(&format!("{DEAD_LETTERS}?target_reason=no+handler")).token(&tracker))
         .await
         .rejected(code::SCOPE);
+}
+
+const ONE_BUG_AND_ANOTHER: [(&str, &str); 4] = [
+    ("created", "address of order 9 has no postcode"),
+    ("created", "address of order 10 has no postcode"),
+    ("created", "address of order A-11 has no postcode"),
+    ("created", "address of order 12 has no city"),
+];
+
+#[tokio::test]
+async fn reasons_that_differ_in_an_id_are_one_group_whose_filter_lists_and_takes_them_all() {
+    let harness = with_dead_letters(Harness::with_all_modes(|_| {}).await, &ONE_BUG_AND_ANOTHER).await;
+
+    let groups = harness.read(GROUPS).await["items"].take();
+
+    let reasons = ["address of order <*> has no postcode", "address of order 12 has no city"];
+    assert_eq!(groups.as_array().unwrap().len(), 2);
+    for ((group, reason), count) in groups.as_array().unwrap().iter().zip(reasons).zip([3, 1]) {
+        assert_eq!((&group["target_reason"], &group["count"]), (&json!(reason), &json!(count)));
+        assert_eq!(count_for_discard(&harness, &group["filter"]).await, count);
+
+        let query = encoded(reason).replace('<', "%3C").replace('>', "%3E");
+        let listed = harness.read(&format!("{DEAD_LETTERS}?target_reason={query}")).await;
+        assert_eq!(listed["items"].as_array().unwrap().len(), count);
+    }
+}
+
+#[tokio::test]
+async fn until_the_upgrade_is_finished_each_text_is_a_group_of_its_own() {
+    let harness = with_dead_letters(Harness::new(), &ONE_BUG_AND_ANOTHER).await;
+
+    assert_eq!(harness.read(GROUPS).await["items"].as_array().unwrap().len(), 4);
+}
+
+#[tokio::test]
+async fn a_filter_on_the_reason_does_not_give_it_away_to_the_manager_of_the_sender() {
+    let harness = with_mixed_causes().await;
+
+    for (service, count) in [("stock", 1), ("shop", 0)] {
+        let manager = hs256(&json!({"sub": "ada", "exp": NOW_MS, "manages": [service]}));
+        let call = Call::get(&format!("{DEAD_LETTERS}?target_reason=no+handler")).token(&manager);
+        assert_eq!(harness.call(call).await.expect(200).json()["items"].as_array().unwrap().len(), count);
+    }
+}
+
+#[tokio::test]
+async fn a_list_and_a_job_take_the_same_range_of_times_of_death() {
+    let harness = with_mixed_causes().await;
+    let at = |seconds: i64| Timestamp::from_millis(NOW_MS - 10_000 + seconds * 1_000);
+    for (seconds, record) in (0..).zip(harness.fakes.store.records.lock().values_mut()) {
+        record.processed_at = Some(at(seconds));
+    }
+
+    let listed = harness.read(&format!("{DEAD_LETTERS}?died_after={}&died_before={}", at(1), at(3))).await;
+
+    let times: Vec<_> =
+        listed["items"].as_array().unwrap().iter().map(|item| item["dead_at"].clone()).collect();
+    assert_eq!(times, [json!(at(2)), json!(at(1))]);
+    assert_eq!(count_for_discard(&harness, &json!({"died_after": at(1), "died_before": at(3)})).await, 2);
 }

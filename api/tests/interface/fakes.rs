@@ -239,7 +239,12 @@ impl MessageStore for FakeStore {
             filter.status.is_none_or(|status| record.status == status)
                 && filter.target.as_ref().is_none_or(|target| *target == message.target)
                 && filter.sender.as_ref().is_none_or(|sender| *sender == message.sender)
-                && filter.visible_to.as_ref().is_none_or(|me| *me == message.sender || *me == message.target)
+                && filter.visible_services().is_none_or(|names| {
+                    names
+                        .iter()
+                        .any(|name| name == message.sender.as_str() || name == message.target.as_str())
+                })
+                && filter.tenant.as_deref().is_none_or(|tenant| message.tenant() == Some(tenant))
                 && filter.dead_reason.is_none_or(|why| record.dead_reason.as_deref() == Some(why.as_str()))
                 && filter
                     .error
@@ -269,6 +274,15 @@ impl MessageStore for FakeStore {
             .map(|record| record.message.id)
             .collect();
         Ok(Page { items, next, damaged })
+    }
+
+    async fn senders(&self) -> Result<Vec<ServiceName>, StoreError> {
+        self.check()?;
+        let mut senders: Vec<_> =
+            self.records.lock().values().map(|record| record.message.sender.clone()).collect();
+        senders.sort();
+        senders.dedup();
+        Ok(senders)
     }
 
     async fn dead_groups(
@@ -474,7 +488,12 @@ impl AuditLog for FakeStore {
         let audits = self.audits.lock();
         let fits = |record: &&audit::Record| {
             after.is_none_or(|after| record.id < after)
-                && filter.actor.as_ref().is_none_or(|actor| *actor == record.actor)
+                && filter.actor.as_deref().is_none_or(|wanted| {
+                    let actor = hub_core::access::Actor::parse(&record.actor);
+                    wanted == &*record.actor
+                        || wanted == actor.id
+                        || actor.name.is_some_and(|name| name.eq_ignore_ascii_case(wanted))
+                })
                 && filter.action.as_ref().is_none_or(|action| *action == record.action)
                 && filter.target.as_ref().is_none_or(|target| *target == record.target)
                 && filter.after.is_none_or(|moment| record.at >= moment)

@@ -1,8 +1,9 @@
 //! Named issuers, their grants, and the sessions of their callers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use hub_api::auth::NamedIssuer;
+use hub_api::auth::{LoginCodeError, LoginRequest, NamedIssuer};
 use hub_core::access::{Grant, Scope};
 use hub_core::error::code;
 use hub_core::time::Timestamp;
@@ -33,11 +34,15 @@ impl World {
     }
 
     fn grant(&self, grants: Value) {
+        self.grant_by_claim("groups", grants);
+    }
+
+    fn grant_by_claim(&self, groups_claim: &str, grants: Value) {
         let issuers = [("cluster", &self.cluster), ("company", &self.company)].map(|(name, key)| {
             let issuer = NamedIssuer {
                 issuer: format!("https://{name}"),
                 audience: "hub".to_owned(),
-                groups_claim: "groups".to_owned(),
+                groups_claim: groups_claim.to_owned(),
                 keys: Arc::new(key.key_set()),
             };
             (name.to_owned(), issuer)
@@ -49,6 +54,18 @@ impl World {
 
     async fn whoami(&self, token: &str) -> TestResponse {
         self.harness.call(Call::get("/api/v1/session").token(token)).await
+    }
+
+    /// The token of a member of the team.
+    fn ada(&self) -> String {
+        self.company.token(&claims("company", "00u1", &json!({"groups": "team", "email": "Ada@example.com"})))
+    }
+
+    /// Why a token of the company with these claims may do nothing.
+    async fn refusal(&self, more: Value) -> String {
+        let token = self.company.token(&claims("company", "00u2", &more));
+        let response = self.harness.call(Call::get("/api/v1/services").token(&token)).await;
+        response.rejected(code::SCOPE).json()["detail"].as_str().unwrap().to_owned()
     }
 
     /// The token in the cookie.
@@ -91,13 +108,19 @@ async fn a_token_passes_neither_for_another_issuer_nor_for_another_audience() {
 
     for (token, cause) in [
         (world.company.token(&claims("cluster", "pod", &json!({}))), "signature"),
-        (world.cluster.token(&claims("cluster", "pod", &json!({"aud": "vault"}))), "another audience"),
+        (
+            world.cluster.token(&claims("cluster", "pod", &json!({"aud": "vault"}))),
+            r#"is "vault", but the hub expects "hub""#,
+        ),
         (world.cluster.token(&claims("cluster", "pod", &json!({"aud": null}))), "another audience"),
-        (world.cluster.token(&claims("elsewhere", "pod", &json!({}))), "another issuer"),
+        (
+            world.cluster.token(&claims("elsewhere", "pod", &json!({}))),
+            r#"is "https://elsewhere", but the hub expects "https://cluster" or "https://company""#,
+        ),
         (token("cluster#pod", &Scope::ALL), "reserved"),
     ] {
-        let response = world.whoami(&token).await.rejected(code::BAD_TOKEN).text();
-        assert!(response.contains(cause), "{response}");
+        let problem = world.whoami(&token).await.rejected(code::BAD_TOKEN).json();
+        assert!(problem["detail"].as_str().unwrap().contains(cause), "{problem}");
     }
 }
 
@@ -109,7 +132,12 @@ async fn neither_its_own_claims_nor_the_grants_of_another_issuer_give_a_token_an
 
     let expected =
         json!({"subject": "company#pod", "identity": "company#pod", "scopes": [], "needs_token": true});
-    assert_eq!(world.whoami(&token).await.json(), expected);
+    let mut session = world.whoami(&token).await.json();
+    session
+        .as_object_mut()
+        .unwrap()
+        .retain(|name, _| !["claims", "no_grant_reason"].contains(&name.as_str()));
+    assert_eq!(session, expected);
     for path in ["/api/v1/services", "/metrics"] {
         world.harness.call(Call::get(path).token(&token)).await.rejected(code::SCOPE);
     }
@@ -150,18 +178,158 @@ async fn a_session_holds_200_granted_groups_and_follows_grants_and_revocations()
 }
 
 #[tokio::test]
-async fn the_audit_log_names_the_person() {
+async fn the_audit_log_has_the_id_and_the_name_of_a_person_and_finds_either() {
     let world = World::new().await;
-    let token = world.company.token(&claims(
-        "company",
-        "00u1",
-        &json!({"groups": "team", "email": "ada@example.com"}),
-    ));
 
-    world.harness.call(Call::put("/api/v1/services/stock/pause").token(&token)).await.expect(200);
+    world.harness.call(Call::put("/api/v1/services/stock/pause").token(&world.ada())).await.expect(200);
 
-    let audit = world.harness.call(Call::get("/api/v1/audit?action=service.pause").admin()).await.json();
-    assert_eq!(audit["items"][0]["actor"], "company#00u1 (ada@example.com)");
+    for actor in ["company%2300u1", "ada@example.com"] {
+        let audit = world.harness.read(&format!("/api/v1/audit?action=service.pause&actor={actor}")).await;
+        let found = ["actor", "actor_id", "actor_name"].map(|field| audit["items"][0][field].clone());
+        assert_eq!(found, ["company#00u1 (Ada@example.com)", "company#00u1", "Ada@example.com"]);
+    }
+}
+
+#[tokio::test]
+async fn what_a_person_changes_as_a_service_is_audited_and_what_a_workload_changes_is_not() {
+    for (more, is_audited) in [
+        (json!({"email": "ada@example.com"}), true),
+        (json!({}), false),
+        (json!({"email": "worker@project.example.com", "azp": "caller"}), false),
+        (json!({"preferred_username": "service-account-printer"}), false),
+    ] {
+        let world = World::new().await;
+        let scopes = ["services:register", "messages:send", "messages:receive"];
+        world.grant(
+            json!([{"issuer": "company", "subject": "caller", "service": "printer", "scopes": scopes}]),
+        );
+        let token = world.company.token(&claims("company", "caller", &more));
+        let call = async |call: Call| world.harness.call(call.token(&token)).await;
+        let message = json!({"target_service": "printer", "message_type": "t", "content": 1});
+        let registration = json!({"name": "printer", "delivery": {"mode": "pull"}});
+
+        let sent = call(Call::post("/api/v1/messages").json(&message)).await.expect(202).json();
+        call(Call::delete(&format!("/api/v1/messages/{}", sent["id"].as_str().unwrap()))).await.expect(200);
+        call(Call::post("/api/v1/messages").json(&message)).await.expect(202);
+        call(Call::post("/api/v1/services/printer/receive")).await.expect(200);
+        call(Call::post("/api/v1/services/register").json(&registration)).await.expect(200);
+        call(Call::put("/api/v1/services/printer/pause")).await.expect(200);
+
+        for action in ["message.cancel", "message.receive", "service.register", "service.pause"] {
+            assert_eq!(
+                world.harness.audit_targets(action).len(),
+                usize::from(is_audited),
+                "{action}: {more}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_person_is_revoked_by_address_by_id_or_by_the_text_of_the_audit_log() {
+    for subject in ["Ada@example.com", "ada@example.com", "company#00u1", "company#00u1 (Ada@example.com)"] {
+        let world = World::new().await;
+        let session = world.sign_in(&world.ada()).await;
+        let colleague = world.company.token(&claims("company", "00u2", &json!({"email": "bob@example.com"})));
+
+        let revocation = world.harness.revoke(&json!({"subject": subject})).await.expect(201).json();
+
+        assert_eq!(revocation["warnings"], Value::Null, "{subject}");
+        world.whoami(&session).await.rejected(code::REVOKED_TOKEN);
+        world.whoami(&colleague).await.expect(200);
+
+        let query = subject.replace('#', "%23").replace(' ', "+");
+        world
+            .harness
+            .call(Call::delete(&format!("/api/v1/revocations?subject={query}")).admin())
+            .await
+            .expect(204);
+        world.whoami(&session).await.expect(200);
+    }
+}
+
+#[tokio::test]
+async fn a_revocation_of_a_name_that_the_hub_has_never_seen_is_stored_with_a_warning() {
+    let world = World::new().await;
+    world.sign_in(&world.ada()).await;
+    world.harness.send("", json!({"sender_service": "web", "target_service": "stock"})).await.expect(202);
+
+    for (subject, warning) in [
+        ("adda@example.com", Some("this may revoke nothing")),
+        ("00u1", Some("this may revoke nothing")),
+        ("ADA@example.com", Some("\"Ada@example.com\", with other capitals")),
+        ("web", None),
+        ("printer", None),
+        ("cluster#pod", None),
+    ] {
+        let revocation = world.harness.revoke(&json!({"subject": subject})).await.expect(201).json();
+
+        let found = revocation["warnings"][0].as_str();
+        assert_eq!(found.is_some(), warning.is_some(), "{revocation}");
+        assert!(found.unwrap_or_default().contains(warning.unwrap_or_default()), "{revocation}");
+    }
+}
+
+#[tokio::test]
+async fn a_caller_without_a_grant_is_told_which_groups_came_or_why_none_did() {
+    let world = World::new().await;
+
+    for (more, cause) in [
+        (json!({"groups": ["/team", "all"]}), r#"has "/team", "all". There is a grant for "team""#),
+        (json!({"groups": many_groups()}), "and 180 more"),
+        (json!({"_claim_names": {"groups": "src1"}}), "because there are too many"),
+        (json!({"groups": []}), "its claim groups has no group"),
+        (json!({"roles": ["team"]}), "it has no claim groups, only \"aud\""),
+    ] {
+        let refusal = world.refusal(more).await;
+        assert!(refusal.contains(cause), "{refusal}");
+    }
+    assert!(!world.refusal(json!({"groups": ["all"]})).await.contains("team"), "other grants stay unknown");
+}
+
+#[tokio::test]
+async fn a_caller_sees_the_claims_of_its_own_token() {
+    let world = World::new().await;
+    let claims = claims("company", "00u2", &json!({"roles": ["team"]}));
+
+    assert_eq!(world.whoami(&world.company.token(&claims)).await.json()["claims"], claims);
+}
+
+#[tokio::test]
+async fn an_address_matches_a_grant_unless_the_provider_says_that_it_is_not_verified() {
+    let world = World::new().await;
+    let grant = json!({"issuer": "company", "group": "ada@example.com", "scopes": ["services:read"]});
+    world.grant_by_claim("email", json!([grant]));
+    let with_flag = |flag: Value| json!({"email": "ada@example.com", "email_verified": flag});
+
+    for flag in [json!(true), Value::Null] {
+        let token = world.company.token(&claims("company", "00u1", &with_flag(flag)));
+        world.harness.call(Call::get("/api/v1/services").token(&token)).await.expect(200);
+    }
+    for flag in [json!(false), json!("false")] {
+        assert!(world.refusal(with_flag(flag)).await.contains("email_verified is false"));
+    }
+}
+
+#[tokio::test]
+async fn a_login_code_gives_a_session_only_with_its_secret_and_only_for_five_minutes() {
+    // The example of RFC 7636, appendix B.
+    let secret = "dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk";
+    let login =
+        LoginRequest { origin: "https://hub", challenge: "E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM" };
+    let world = World::new().await;
+    let (verifier, now) = (&world.harness.verifier, Timestamp::from_millis(NOW_MS));
+    let caller = verifier.verify(&world.ada(), now).unwrap();
+    let code = verifier.issue_login_code(&caller, login, now, now.plus(Duration::from_secs(3600))).unwrap();
+
+    let session = verifier.redeem_login_code(&code, secret, now).unwrap();
+
+    assert_eq!(world.whoami(&session).await.json()["manages"], json!(["stock"]));
+    world.whoami(&code).await.rejected(code::BAD_TOKEN);
+    let late = now.plus(Duration::from_secs(300));
+    assert_eq!(verifier.redeem_login_code(&code, secret, late), Err(LoginCodeError::Expired));
+    assert_eq!(verifier.redeem_login_code(&code, "guess", now), Err(LoginCodeError::OtherLogin));
+    assert_eq!(verifier.redeem_login_code(&session, secret, now), Err(LoginCodeError::Invalid));
 }
 
 #[tokio::test]

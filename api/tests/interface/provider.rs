@@ -2,7 +2,9 @@
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
-use aws_lc_rs::signature::{KeyPair, RSA_PKCS1_SHA256, RSA_PSS_SHA256, RsaEncoding, RsaKeyPair};
+use aws_lc_rs::signature::{
+    KeyPair, RSA_PKCS1_SHA256, RSA_PKCS1_SHA512, RSA_PSS_SHA256, RsaEncoding, RsaKeyPair,
+};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hub_api::auth::{KeyRefresher, KeySet};
@@ -111,6 +113,49 @@ async fn each_kind_of_bad_token_has_its_code() {
     harness.call(call).await.expect(403).rejected(code::FOREIGN_SERVICE);
     let call = Call::post("/api/v1/cluster/drain").token(&key.token(&claims()));
     harness.call(call).await.expect(403).rejected(code::SCOPE);
+}
+
+#[tokio::test]
+async fn an_rsa_key_verifies_the_algorithm_that_it_names_or_else_each_one_for_rsa() {
+    let key = Key::new("one");
+    let tokens = [("PS256", &RSA_PSS_SHA256), ("RS512", &RSA_PKCS1_SHA512)]
+        .map(|(alg, padding)| key.signed(&json!({"alg": alg, "kid": "one"}), &claims(), padding));
+
+    for (alg, statuses) in
+        [(json!("PS256"), [200, 401]), (json!("RS512"), [401, 200]), (Value::Null, [200, 200])]
+    {
+        let mut jwk = key.jwk();
+        jwk["alg"] = alg;
+        let harness = Harness::with_provider(&jwk, "hub");
+
+        for (token, status) in tokens.iter().zip(statuses) {
+            harness.call(Call::get(MESSAGES).token(token)).await.expect(status);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_signed_token_for_another_purpose_or_with_an_unknown_header_is_refused_with_its_cause() {
+    let key = Key::new("one");
+    let harness = Harness::with_provider(&set(&[&key]), "hub");
+    let with_header = |name: &str, value: Value| {
+        let mut header = json!({"alg": "RS256", "kid": "one"});
+        header[name] = value;
+        key.signed(&header, &claims(), &RSA_PKCS1_SHA256)
+    };
+    let logout_event = json!({"http://schemas.openid.net/event/backchannel-logout": {}});
+
+    for (token, cause) in [
+        (with_header("typ", json!("logout+jwt")), "type logout+jwt"),
+        (with_header("typ", json!("application/Logout+JWT")), "type logout+jwt"),
+        (key.token(&claim("events", logout_event)), "type logout+jwt"),
+        (with_header("crit", json!(["exp"])), "(crit)"),
+        (with_header("alg", json!("ES512")), "signed with \"ES512\", but the hub verifies only RS256"),
+    ] {
+        let problem = harness.call(Call::get(MESSAGES).token(&token)).await.rejected(code::BAD_TOKEN).json();
+        assert!(problem["detail"].as_str().unwrap().contains(cause), "{problem}");
+    }
+    harness.call(Call::get(MESSAGES).token(&with_header("typ", json!("at+jwt")))).await.expect(200);
 }
 
 #[tokio::test]

@@ -240,7 +240,8 @@ async fn each_caller_reads_signals_and_aborts_only_as_far_as_its_part_in_the_sag
     // To read, to signal `pay` and `approve`, and to abort; then whether it is shown contents.
     for (caller, token, statuses, sees_contents) in [
         ("the sender, which has not started it", shop(), [200, 200, 200, 200], true),
-        ("the sender's manager", manager_of("shop"), [200, 200, 200, 200], true),
+        ("the sender's manager", manager_of("shop"), [200, 200, 200, 200], false),
+        ("the manager of the sender and of all targets", manager_of("*"), [200, 200, 200, 200], true),
         ("the target of pay", token("printer", &[Scope::MessagesSend]), [403, 200, 403, 403], false),
         ("its manager", manager_of("printer"), [200, 200, 403, 403], false),
         ("another service", token("blog", &[Scope::MessagesSend, Scope::Transactions]), [404; 4], false),

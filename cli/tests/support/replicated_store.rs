@@ -221,6 +221,10 @@ impl MessageStore for ViaFollower {
         self.leader.list(filter, after, limit).await
     }
 
+    async fn senders(&self) -> Result<Vec<ServiceName>, StoreError> {
+        self.leader.senders().await
+    }
+
     async fn dead_groups(
         &self,
         target: Option<&ServiceName>,

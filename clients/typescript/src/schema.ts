@@ -223,6 +223,10 @@ export interface components {
       action: string;
       /** @description Who: the subject of the token. For a named issuer: `ISSUER#SUB`, and the person's address or name. */
       actor: string;
+      /** @description The part of `actor` that never changes: the subject, or `ISSUER#SUB`. */
+      actor_id?: string;
+      /** @description The address or name in `actor`, if it has one. */
+      actor_name?: string | null;
       /**
        * Format: date-time
        * @description When it happened.
@@ -1069,7 +1073,7 @@ export interface components {
       /** @description The service that they were for. */
       service: string;
       /**
-       * @description What the target has said in its last response or nack; null if nothing, or if the caller may not read contents.
+       * @description What the target has said in its last response or nack; null if nothing, or if the caller may not read contents. If their reasons differ in numbers or ids, this pattern has `<*>` in those places.
        * @example validation failed
        */
       target_reason: string | null;
@@ -1467,7 +1471,7 @@ export interface components {
       /** @description What is wrong, in one sentence. */
       explanation: string;
       /**
-       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `snoozed`, `undecided`, `unknown_transactions`, `upgrade_unfinished`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `tenant_paused` or `tenant_limit`.
+       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `snoozed`, `undecided`, `unknown_transactions`, `upgrade_unfinished`, `other_team` (only for a manager), or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `tenant_paused` or `tenant_limit`.
        * @example circuit_breaker
        */
       kind: string;
@@ -1895,7 +1899,7 @@ export interface components {
       service?: string | null;
       /** @description Not for dead letters. To cancel: `pending` or `retrying`, both by default. To resend: `delivered` (the default), `cancelled`, `expired` or `discarded`. */
       status?: (string | null) & (components["schemas"]["MessageStatus"] | unknown);
-      /** @description Dead letters only: with exactly this `target_reason`; `none`: without one. */
+      /** @description Dead letters only: with this `target_reason`, or one that fits the pattern which a group shows; `none`: without one. */
       target_reason?: string | null;
       /** @description Of this tenant. */
       tenant?: string | null;
@@ -3124,7 +3128,7 @@ export interface components {
      *     }
      */
     RevocationInput: {
-      /** @description All tokens issued until now that have this `sub`, or speak for this service; and all of those without `iat`. For a named issuer, write `ISSUER#SUB`. */
+      /** @description All tokens issued until now that have this `sub`, or speak for this service; and all of those without `iat`. For a named issuer: the person's address or name, `ISSUER#SUB`, or the audit log's `actor`. */
       subject?: string | null;
       /** @description The `jti` of one token. */
       token_id?: string | null;
@@ -3151,6 +3155,8 @@ export interface components {
       subject?: string | null;
       /** @description The `jti` of the revoked token. */
       token_id?: string | null;
+      /** @description Only when it is made: why it may revoke nothing. */
+      warnings?: string[];
     };
     /** @description An instance that may be called. */
     Route: {
@@ -4066,9 +4072,13 @@ export interface components {
     };
     /** @description Who calls, and what they may do. */
     SessionView: {
+      /** @description All claims of a token from an identity provider. A session has none. */
+      claims?: {
+        [key: string]: unknown;
+      } | null;
       /** @description The grants that its rights come from. */
       grants?: components["schemas"]["GrantView"][];
-      /** @description The groups in that token. A session has only those with a grant. */
+      /** @description The groups in that token. The session of a person with many groups has only those with a grant. */
       groups?: string[];
       /** @description For a token of a named issuer: that name, `#` and the `sub`. A revocation takes it as a subject. */
       identity?: string | null;
@@ -4078,6 +4088,8 @@ export interface components {
       name?: string | null;
       /** @description Whether calls need a token. If they do not, everybody may do everything. */
       needs_token: boolean;
+      /** @description Why no grant applies to a token of a named issuer. */
+      no_grant_reason?: string | null;
       /** @description The token's scopes. */
       scopes: string[];
       /** @description The service that the caller speaks for; absent if the subject names none. */

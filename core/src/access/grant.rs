@@ -120,8 +120,10 @@ pub struct Identity {
     pub issuer: String,
     /// The `sub`.
     pub subject: String,
-    /// What people call the person. It decides nothing.
+    /// The caller's address or name. It gives no rights, but a revocation can name it.
     pub name: Option<String>,
+    /// False for a workload.
+    pub is_person: bool,
     /// The caller's groups.
     pub groups: BTreeSet<String>,
 }
@@ -190,9 +192,10 @@ mod tests {
             grant(json!({"group": "b", "scopes": ["services:read"]})),
         ];
         let groups = ["a".to_owned(), "b".to_owned()].into();
+        let (issuer, subject) = ("company".to_owned(), "ada".to_owned());
 
-        let caller = Identity { issuer: "company".to_owned(), subject: "ada".to_owned(), name: None, groups }
-            .into_principal(&grants);
+        let caller =
+            Identity { issuer, subject, name: None, is_person: true, groups }.into_principal(&grants);
 
         assert_eq!(caller.subject, "orders");
         assert_eq!(caller.scopes, [Scope::MessagesRead, Scope::ServicesRead].into());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use hub_types::pattern::matches_pattern;
 use serde::{Deserialize, Deserializer};
 
-use super::{Grant, Identity};
+use super::{Actor, Grant, Identity};
 use crate::id::ServiceName;
 use crate::time::Timestamp;
 
@@ -124,6 +124,8 @@ pub struct Principal {
     pub service: Option<ServiceName>,
     /// Why an identity provider's token names no service, and what helps.
     pub no_service_reason: Option<String>,
+    /// Why no grant applies to a named issuer's token, and what helps.
+    pub no_grant_reason: Option<String>,
     /// The token's scopes.
     pub scopes: BTreeSet<Scope>,
     /// Patterns of the services and topics that it manages.
@@ -159,13 +161,17 @@ impl Principal {
 
     /// Who the audit log names: the person or the workload, even if a grant lets it speak for a service.
     pub fn actor(&self) -> String {
-        match self.identity.as_deref() {
-            Some(identity @ Identity { name: Some(name), .. }) => {
-                format!("{} ({name})", identity.qualified_subject())
+        match &self.identity {
+            Some(identity) => {
+                Actor { id: &identity.qualified_subject(), name: identity.name.as_deref() }.to_string()
             }
-            Some(identity) => identity.qualified_subject(),
             None => self.subject.clone(),
         }
+    }
+
+    /// Whether a named issuer says that the caller is a person. A grant may still let it speak for a service.
+    pub fn is_person(&self) -> bool {
+        self.identity.as_ref().is_some_and(|identity| identity.is_person)
     }
 
     /// Whether the caller is this service.

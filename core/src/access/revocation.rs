@@ -7,7 +7,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::Principal;
+use super::{Identity, Principal};
 use crate::id::ServiceName;
 use crate::time::Timestamp;
 
@@ -16,7 +16,7 @@ use crate::time::Timestamp;
 pub enum RevocationKey {
     /// All earlier tokens of a subject.
     Subject {
-        /// Their `sub`, or the service that they speak for.
+        /// Their `sub`, the service that they speak for, or the address or name of their person.
         name: Arc<str>,
     },
     /// One token.
@@ -79,9 +79,15 @@ impl Revocations {
             found.is_some_and(|found| token.issued_at.is_none_or(|at| at <= found.issued_until))
         };
 
+        // Providers keep the capitals of an address, and operators do not type them.
+        let is_named = |identity: &Identity| {
+            is_older(&identity.qualified_subject())
+                || identity.name.as_ref().is_some_and(|name| is_older(name) || is_older(&name.to_lowercase()))
+        };
+
         is_older(&caller.subject)
             || service.is_some_and(is_older)
-            || caller.identity.as_ref().is_some_and(|identity| is_older(&identity.qualified_subject()))
+            || caller.identity.as_deref().is_some_and(is_named)
             || token
                 .id
                 .as_deref()

@@ -19,7 +19,7 @@ pub struct Record {
     pub id: Uuid,
     /// When the action took place.
     pub at: Timestamp,
-    /// Who: the subject of the token.
+    /// Who: the text of an [`Actor`](crate::access::Actor).
     pub actor: Arc<str>,
     /// What was done, such as `breaker.force_open` or `service.pause`.
     pub action: Arc<str>,
@@ -99,7 +99,7 @@ fn id(at: Timestamp, hash: u64) -> Uuid {
 /// Which records to return; all conditions must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// By this operator.
+    /// By this actor: its whole text, its id, or its name in upper or lower case.
     pub actor: Option<Arc<str>>,
     /// This action.
     pub action: Option<Arc<str>>,

@@ -12,6 +12,7 @@ use crate::delivery::status_error_message;
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
 use crate::message::{Filter, MAX_LABEL_CHARS, Message, Record, Status, check_tenant};
+use crate::target_reason::matches as reason_matches;
 use crate::time::Timestamp;
 
 /// Most messages that a job can name.
@@ -108,8 +109,8 @@ pub struct Selector {
     pub error_contains: Option<Arc<str>>,
     /// With exactly this last error; empty for none. Only for dead letters.
     pub error: Option<Arc<str>>,
-    /// With exactly this [reason of the target](Record::target_reason); empty for none. Only for dead
-    /// letters.
+    /// With this [reason of the target](Record::target_reason), or one of this pattern; empty for none. Only
+    /// for dead letters.
     pub target_reason: Option<Arc<str>>,
     /// The target's last answer had this HTTP status.
     pub http_status: Option<u16>,
@@ -308,7 +309,7 @@ impl JobSpec {
                 [error, error_class, &target_reason].iter().any(|text| contains(text, part))
             })
             && selector.error.as_deref().is_none_or(|exact| exact == error)
-            && selector.target_reason.as_deref().is_none_or(|exact| exact == target_reason)
+            && selector.target_reason.as_deref().is_none_or(|wanted| reason_matches(wanted, &target_reason))
             && selector.http_status.is_none_or(|status| error == status_error_message(status))
             && selector.after.is_none_or(|after| at >= after)
             && selector.before.is_none_or(|before| at < before)

@@ -1,9 +1,11 @@
 //! Dead letters grouped by their target, their type, and why they were given up.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::id::{MessageId, ServiceName};
+use crate::target_reason;
 use crate::time::Timestamp;
 
 /// Dead letters for one target that have the same type and cause.
@@ -17,7 +19,7 @@ pub struct DeadGroup {
     pub error: Option<Arc<str>>,
     /// Their type.
     pub message_type: Arc<str>,
-    /// See [`Record::target_reason`](super::Record::target_reason).
+    /// See [`Record::target_reason`](super::Record::target_reason). If they differ, their pattern.
     pub target_reason: Option<String>,
     /// How many there are.
     pub count: u64,
@@ -66,5 +68,23 @@ impl DeadGroups {
 
         groups.sort_by_key(|group| Reverse(group.count));
         Self { groups, complete }
+    }
+
+    /// Merges the groups whose reasons differ only in numbers and ids. The others keep their exact reasons.
+    #[must_use]
+    pub fn by_pattern(self) -> Self {
+        let mut merged = BTreeMap::new();
+        for group in self.groups {
+            let pattern = group.target_reason.as_deref().map(target_reason::pattern);
+            let DeadGroup { target, reason, error, message_type, .. } = group.clone();
+            merged
+                .entry((target, reason, error, message_type, pattern.clone()))
+                .and_modify(|kept: &mut DeadGroup| {
+                    kept.absorb(&group);
+                    kept.target_reason = pattern;
+                })
+                .or_insert(group);
+        }
+        Self::new(merged.into_values().collect(), self.complete)
     }
 }

@@ -21,7 +21,7 @@ pub struct Filter {
     pub sender: Option<ServiceName>,
     /// Sender or target is this service: what a caller without the admin scope may see.
     pub visible_to: Option<ServiceName>,
-    /// The target is one of these, unless the message meets `visible_to`: what a manager may see.
+    /// Sender or target is one of these, unless the message meets `visible_to`: what a manager may see.
     pub managed: Option<Vec<ServiceName>>,
     /// Of this type.
     pub message_type: Option<Arc<str>>,
@@ -43,11 +43,11 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// The targets of `visible_to` and `managed`; `None` if the caller sees all messages.
-    pub fn visible_targets(&self) -> Option<Vec<String>> {
-        let targets = self.visible_to.iter().chain(self.managed.iter().flatten());
+    /// The services of `visible_to` and `managed`; `None` if the caller sees all messages.
+    pub fn visible_services(&self) -> Option<Vec<String>> {
+        let services = self.visible_to.iter().chain(self.managed.iter().flatten());
         (self.visible_to.is_some() || self.managed.is_some())
-            .then(|| targets.map(ToString::to_string).collect())
+            .then(|| services.map(ToString::to_string).collect())
     }
 }
 

@@ -315,6 +315,10 @@ pub trait MessageStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<HashMap<MessageId, i64>, StoreError>;
 
+    /// The senders of the stored messages, sorted by name. A sender needs no registration, so only the store
+    /// knows all of them. May lag behind writes.
+    async fn senders(&self) -> Result<Vec<ServiceName>, StoreError>;
+
     /// Groups the `most` newest dead letters (for one target, if given) by target, type and cause.
     /// `visible_to` is that of a [`Filter`]. May lag behind writes.
     async fn dead_groups(

@@ -152,7 +152,7 @@ pub struct RevocationInput {
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 255))]
     pub token_id: Option<String>,
     /// All tokens issued until now that have this `sub`, or speak for this service; and all of those without
-    /// `iat`. For a named issuer, write `ISSUER#SUB`.
+    /// `iat`. For a named issuer: the person's address or name, `ISSUER#SUB`, or the audit log's `actor`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 255))]
     pub subject: Option<String>,

@@ -22,7 +22,7 @@ pub enum Initiator {
     CrossOrigin,
     /// The user, in the address bar.
     User,
-    /// The request does not say: no browser has sent it, or a page reads from its own origin over plain HTTP.
+    /// The request does not say: no browser has sent it, or it is a read over plain HTTP.
     Unknown,
 }
 

@@ -25,6 +25,9 @@ macro_rules! commands {
 
 commands! {
     overview() = "overview";
+    whoami() = "whoami";
+    show_token() = "whoami --show-token";
+    login() = "login";
     explain(code) = "explain {}";
     health(url) = "health --url={}";
 
@@ -45,10 +48,12 @@ commands! {
     dead_letters_list(service) = "dead-letters list --service={}";
     dead_letters_replay(id) = "dead-letters replay {}";
     dead_letters_discard(id) = "dead-letters discard {}";
-    dead_letters_replay_all(service, message_type, reason, error, target_reason, before) =
-        "dead-letters replay --service={} --type={} --dead-reason={} --exact-error={} --target-reason={} --before={}";
-    dead_letters_discard_all(service, message_type, reason, error, target_reason, before) =
-        "dead-letters discard --service={} --type={} --dead-reason={} --exact-error={} --target-reason={} --before={}";
+    #[expect(clippy::too_many_arguments, reason = "one for each option")]
+    dead_letters_replay_all(service, sender, message_type, tenant, reason, error, target_reason, after, before) =
+        "dead-letters replay --service={} --sender={} --type={} --tenant={} --dead-reason={} --exact-error={} --target-reason={} --after={} --before={}";
+    #[expect(clippy::too_many_arguments, reason = "one for each option")]
+    dead_letters_discard_all(service, sender, message_type, tenant, reason, error, target_reason, after, before) =
+        "dead-letters discard --service={} --sender={} --type={} --tenant={} --dead-reason={} --exact-error={} --target-reason={} --after={} --before={}";
     dead_letters_stop_job(job) = "dead-letters jobs {} --stop";
 
     services_list(status, tag) = "services list --status={} --tag={}";
@@ -110,6 +115,7 @@ commands! {
 
     cluster_status() = "cluster status";
     cluster_drain(node) = "cluster drain {}";
+    cluster_remove(node) = "cluster remove {}";
     cluster_undrain(node) = "cluster undrain {}";
     config_show() = "config show";
     cluster_resume() = "cluster resume";

@@ -67,7 +67,8 @@ pub struct JobFilter {
     /// Dead letters only: with exactly this `error_message`; `none`: without one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Dead letters only: with exactly this `target_reason`; `none`: without one.
+    /// Dead letters only: with this `target_reason`, or one that fits the pattern which a group shows;
+    /// `none`: without one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target_reason: Option<String>,
     /// The target's last answer had this HTTP status.

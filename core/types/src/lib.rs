@@ -16,6 +16,7 @@ pub mod hash;
 pub mod hold;
 pub mod id;
 pub mod job;
+pub mod login;
 pub mod message;
 pub mod message_input;
 pub mod origin;

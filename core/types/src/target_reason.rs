@@ -1,4 +1,5 @@
-//! Finds the reason in what a target has responded to a failed attempt, or has said in a nack.
+//! Finds the reason in what a target has responded to a failed attempt, or has said in a nack, and the
+//! pattern that the reasons of one bug share.
 
 use serde_json::Value;
 
@@ -7,6 +8,9 @@ pub const MAX_BYTES: usize = 200;
 
 /// What a filter passes for the dead letters without a reason, or without an error message.
 pub const NONE: &str = "none";
+
+/// What a [`pattern`] has in place of a number or an id.
+pub const PLACEHOLDER: &str = "<*>";
 
 /// The fields in which frameworks describe an error, the most specific first.
 const FIELDS: [&str; 8] =
@@ -26,6 +30,32 @@ pub fn from_response(response: &str) -> Option<String> {
     let line = line.get(..line.floor_char_boundary(MAX_BYTES))?.trim_end();
 
     (!["", "{}", "null", NONE].contains(&line)).then(|| line.to_owned())
+}
+
+/// The reason with [`PLACEHOLDER`] for each word that has a digit or an `@`: numbers, ids, times and email
+/// addresses.
+#[must_use]
+pub fn pattern(reason: &str) -> String {
+    // These join the parts of one value, as in `A-17`, `12.50` and `08:55:00`, unless they stand at its ends.
+    const JOINERS: [char; 6] = ['-', '_', '.', ':', '+', '@'];
+    let is_separator = |character: char| !character.is_alphanumeric() && !JOINERS.contains(&character);
+
+    let mut pattern = String::with_capacity(reason.len());
+    for part in reason.split_inclusive(is_separator) {
+        let word = part.trim_end_matches(is_separator).trim_matches(['.', ':']);
+        if word.contains(|character: char| character.is_ascii_digit() || character == '@') {
+            pattern.push_str(&part.replacen(word, PLACEHOLDER, 1));
+        } else {
+            pattern.push_str(part);
+        }
+    }
+    pattern
+}
+
+/// Whether a filter names this reason, by its text or by its [`pattern`].
+#[must_use]
+pub fn matches(filter: &str, reason: &str) -> bool {
+    filter == reason || (filter.contains(PLACEHOLDER) && filter == pattern(reason))
 }
 
 fn from_json(json: &Value) -> Option<String> {
@@ -76,6 +106,27 @@ mod tests {
         for response in ["", " \n", "{}", "null", "<p>", NONE] {
             assert_eq!(from_response(response), None, "{response:?}");
         }
+    }
+
+    #[test]
+    fn a_pattern_leaves_out_numbers_and_ids_and_keeps_the_other_words() {
+        for (reason, expected) in [
+            ("address of order 17 has no postcode", "address of order <*> has no postcode"),
+            ("no order 019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10.", "no order <*>."),
+            ("order A-17: -12.50 € is below 0", "order <*>: <*> € is below <*>"),
+            ("GET /orders/17/items failed at 2026-11-23T08:55:00Z", "GET /orders/<*>/items failed at <*>"),
+            (r#"{"user":"ada@example.com","code":7}"#, r#"{"user":"<*>","code":<*>}"#),
+            ("name: Field required", "name: Field required"),
+        ] {
+            assert_eq!(pattern(reason), expected);
+            assert_eq!(pattern(expected), expected, "a pattern is its own pattern");
+        }
+    }
+
+    #[test]
+    fn a_filter_takes_other_numbers_only_if_it_is_a_pattern() {
+        assert!(matches("no order 17", "no order 17") && matches("no order <*>", "no order 18"));
+        assert!(!matches("no order 17", "no order 18") && !matches("no order <*>", "no order yet"));
     }
 
     #[test]

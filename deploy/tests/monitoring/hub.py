@@ -209,6 +209,8 @@ class Service:
     """Answers every call with a status that may change."""
 
     status: Callable[[str], int] = lambda _path: 200
+    # The response's body for that of a request.
+    body: Callable[[bytes], str] = lambda _request: ""
     server: Server = field(init=False)
 
     def __post_init__(self) -> None:
@@ -218,10 +220,11 @@ class Service:
             protocol_version = "HTTP/1.1"
 
             def do_POST(self) -> None:
-                self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                body = service.body(self.rfile.read(int(self.headers.get("Content-Length", 0)))).encode()
                 self.send_response(service.status(self.path))
-                self.send_header("Content-Length", "0")
+                self.send_header("Content-Length", str(len(body)))
                 self.end_headers()
+                self.wfile.write(body)
 
             do_GET = do_POST
 

@@ -23,9 +23,8 @@ const provider = new Provider(`http://localhost:${port}`, {
   jwks: { keys: settings.keys.map((pem) => createPrivateKey(pem).export({ format: "jwk" })) },
   cookies: { keys: ["a key for the cookies of the tests"] },
   pkce: { required: () => true },
+  // By default, these are only at the UserInfo endpoint.
   claims: { email: ["email"], profile: ["groups"] },
-  // Puts those claims into the ID token.
-  conformIdTokenClaims: false,
   findAccount: (_context, sub) => ({
     accountId: sub,
     claims: () => ({ sub, email: `${sub}@example.com`, groups: settings.accounts[sub] }),
@@ -62,7 +61,15 @@ async function logIn(request, response) {
 
 const serve = provider.callback();
 server.on("request", async (request, response) => {
-  if (!request.url.startsWith("/interaction/")) {
+  if (!request.headers["user-agent"]) {
+    // As the firewall in front of many providers does.
+    response.writeHead(403).end();
+  } else if (request.url === "/moved") {
+    response.writeHead(301, { Location: "/jwks" }).end();
+  } else if (request.url.startsWith("/elsewhere?")) {
+    // A page of another site than the hub.
+    response.setHeader("Content-Type", "text/html").end(new URLSearchParams(request.url.split("?")[1]).get("html"));
+  } else if (!request.url.startsWith("/interaction/")) {
     await serve(request, response);
   } else if (request.method === "GET") {
     response.setHeader("Content-Type", "text/html").end(LOGIN_PAGE);

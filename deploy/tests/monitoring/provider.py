@@ -38,6 +38,10 @@ class Provider:
         """For a browser, this is another site than the hub's 127.0.0.1."""
         return f"http://localhost:{self.port}"
 
+    def page(self, html: str) -> str:
+        """The address of a page with this content, on another site than the hub."""
+        return f"{self.url}/elsewhere?{urllib.parse.urlencode({'html': html})}"
+
     def start(self) -> None:
         """Starts it and waits until it listens. The next process has the same address."""
         settings = {

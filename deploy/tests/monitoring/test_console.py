@@ -285,7 +285,16 @@ def everything(nodes: list[Node], publication: str) -> tuple[str, ...]:
     others = (f"/transactions/{begun['id']}", f"/sagas/{stuck_saga(nodes[0], NASTY)}", "/schedules/report")
     searches = (f"/timeline?correlation_id={urllib.parse.quote(NASTY)}", "/sagas?status=ended")
     waiting = f"/sagas/{waiting_saga(nodes[0], NASTY)}"
-    return (*PAGES, f"/messages/{message}", "/services/archive", *others, *of_topic, *searches, waiting)
+    return (
+        *PAGES,
+        f"/messages/{message}",
+        "/services/archive",
+        *others,
+        *of_topic,
+        *searches,
+        waiting,
+        "/session",
+    )
 
 
 @pytest.mark.parametrize(("width", "scheme"), [(1280, "light"), (360, "dark")])
@@ -293,7 +302,7 @@ def test_everybody_can_read_all_pages(
     browser: Browser, nodes: list[Node], everything: tuple[str, ...], width: int, scheme: str
 ) -> None:
     page = opened(browser, nodes[0].rest, width=width, scheme="dark" if scheme == "dark" else "light")
-    for path in everything:
+    for path in (*everything, "/dead-letters/preview?action=discard&service=archive"):
         page.goto(f"/ui{path}")
         assert page.title() != "taken", path
         assert not page.evaluate("document.documentElement.scrollWidth > innerWidth"), f"{path} is too wide"
@@ -360,6 +369,11 @@ def test_the_map_shows_the_failing_service_and_who_is_affected(browser: Browser,
         expect(page.locator("#traffic [data-label=Messages]")).to_have_text(["3"])
         third.kill()
         expect(page.locator("#traffic")).to_contain_text("are missing: it does not answer")
+        expect(page.locator("figure").first).to_contain_text(
+            re.compile("without node 3.*peak at least", re.S)
+        )
+        page.goto("/ui/cluster")
+        expect(page.locator(".why")).to_contain_text("message-hub cluster remove 3", timeout=30_000)
 
 
 def message_in(node: Node, state: str, target: str) -> str:

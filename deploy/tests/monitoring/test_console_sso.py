@@ -5,127 +5,23 @@ from __future__ import annotations
 import json
 import re
 import urllib.parse
-import uuid
 from collections.abc import Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from console import PAGES, Visitor, opened
-from hub import Node, Service, command, configured, get, make_token, reload, until
-from provider import CLIENT_SECRET, Provider, grant, issuer, providing, table
+from hub import Service, get, make_token, reload, until
 from proxy import proxying
-
-# Entra ID names groups by UUIDs, and puts up to 200 into a token.
-MANY_GROUPS = [str(uuid.UUID(int=number)) for number in range(200)]
-ACCOUNTS = {
-    "ada": ["team-shop"],
-    "grace": MANY_GROUPS,
-    "intern": ["interns"],
-    "leaver": ["team-shop"],
-    "operator": ["platform"],
-}
-METADATA = json.dumps({"correlation_id": "A-1000"})
-OPERATOR_SCOPES = ["cluster:admin", "messages:admin", "messages:send", "services:read", "services:register"]
-INTERNS = grant(group="interns", manages=["shop-*"])
-GRANTS = (
-    grant(group="team-shop", manages=["orders", "shop-*"])
-    + grant(group="platform", service="ops", scopes=OPERATOR_SCOPES)
-    + INTERNS
-    + "".join(grant(group=group, manages=[f"project-{number}"]) for number, group in enumerate(MANY_GROUPS))
-)
-
-
-@dataclass
-class Site:
-    """A cluster behind a load balancer, and its identity provider."""
-
-    address: str
-    nodes: list[Node]
-    provider: Provider
-    settings: str
-
-    def operate(self, *words: str) -> str:
-        return command(self.nodes[0], *words, token=self.provider.token("operator"))
-
-    def status(self, message: str) -> str:
-        return str(json.loads(self.operate("messages", "get", message, "--output", "json"))["status"])
-
-    def wait_for(self, status: str, messages: list[str]) -> None:
-        until(f"{messages} are {status}", lambda: all(self.status(one) == status for one in messages))
-
-    def start_saga(self, participant: str) -> str:
-        """Starts a saga of `ops`, whose only step is for this service, and waits. Returns its id."""
-        action = {"message_type": f"{participant}.asked", "content": 1}
-        step = {"name": "ask", "target_service": participant, "action": action}
-        file = self.nodes[0].data.parent / "saga.json"
-        file.write_text(json.dumps({"steps": [{**step, "wait": {"timeout_seconds": 3600}}]}))
-        return str(json.loads(self.operate("sagas", "start", "-f", str(file), "--output", "json"))["id"])
-
-    def dead_letters(self, target: str, count: int) -> list[str]:
-        """Registers a service that rejects this many messages, and accepts later ones. Returns the ids."""
-        statuses = iter([422] * count)
-        service = Service(lambda _path: next(statuses, 200))
-        self.operate("services", "register", target, service.url)
-
-        send = ("messages", "send", "--sender", "ops", "--target", target, "--type", f"{target}.changed")
-        options = ("--content", f'"for {target}"', "--metadata", METADATA, "--output", "json")
-        messages = [json.loads(self.operate(*send, *options))["id"] for _ in range(count)]
-        self.wait_for("dead_letter", messages)
-        return messages
-
-
-@contextmanager
-def running(folder: Path, size: int, **sso: str) -> Iterator[Site]:
-    """The last node gets every callback and nothing else, so no sign-in can rely on a node's memory."""
-
-    def choose(path: str) -> Node:
-        return nodes[-1] if path.startswith("/ui/sso/callback") else nodes[0]
-
-    with proxying(choose) as address, providing(folder, ACCOUNTS, f"http://{address}") as provider:
-        client = table(
-            "[ui.sso]", issuer="company", url=f"http://{address}", client_secret=CLIENT_SECRET, **sso
-        )
-        settings = issuer(provider) + client + GRANTS
-        with configured(folder, settings, size) as nodes:
-            yield Site(address, nodes, provider, settings)
+from sso import INTERNS, Site, go_to_provider, is_signed_in, log_in, running, signed_in, visit
 
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     with running(tmp_path_factory.mktemp("sso"), size=2) as found:
         yield found
-
-
-def go_to_provider(page: Page) -> None:
-    page.get_by_role("link", name="Continue with single sign-on").click()
-
-
-def log_in(page: Page, person: str) -> None:
-    page.get_by_label("Login").fill(person)
-    page.get_by_role("button", name="Log in").click()
-
-
-def signed_in(browser: Browser, site: Site, person: str, path: str = "") -> Page:
-    page = opened(browser, site.address, path, bypass_csp=False)
-    go_to_provider(page)
-    log_in(page, person)
-    expect(page.locator(".who")).to_contain_text(f"{person}@example.com")
-    return page
-
-
-def visit(page: Page, path: str) -> int:
-    """Opens a page, and returns its status."""
-    response = page.goto(path)
-    assert response is not None
-    return response.status
-
-
-def is_signed_in(page: Page) -> bool:
-    return page.request.get("/ui/services", max_redirects=0).status != 303
 
 
 def test_a_sign_in_across_two_nodes_returns_to_the_requested_page(browser: Browser, site: Site) -> None:
@@ -188,20 +84,89 @@ def test_a_foreign_return_address_leads_to_the_overview(browser: Browser, site: 
     expect(page).to_have_url(f"http://{site.address}/ui")
 
 
-def test_an_expired_session_is_refused_even_if_its_cookie_is_kept(browser: Browser, tmp_path: Path) -> None:
+def test_an_open_page_outlives_its_session(browser: Browser, tmp_path: Path) -> None:
     with running(tmp_path, size=1, session_ttl="10s") as site:
-        page = signed_in(browser, site, "ada", "/services")
-        state = page.context.storage_state()
-        for cookie in state["cookies"]:
-            cookie["expires"] = -1
-        page = browser.new_page(storage_state=state, base_url=f"http://{site.address}")
+        page = signed_in(browser, site, "ada", "/services?sort=rate")
+        (first,) = [cookie for cookie in page.context.cookies() if cookie["name"] == "message-hub-session"]
 
-        until("the session ends", lambda: not is_signed_in(page))
-        page.goto("/ui/services")
-        expect(page.locator("main")).to_contain_text("Your session has ended")
+        with page.expect_response(re.compile("/ui/sso/callback"), timeout=60_000):
+            until(
+                "the session ends",
+                lambda: get(f"http://{site.address}/api/v1/session", first["value"])[0] == 401,
+            )
 
-        go_to_provider(page)
-        expect(page.locator("h1")).to_have_text("Services")
+        expect(page).to_have_url(f"http://{site.address}/ui/services?sort=rate")
+        expect(page.locator(".who")).to_contain_text("ada@example.com")
+
+
+def test_a_person_without_a_grant_is_told_which_groups_came(browser: Browser, site: Site) -> None:
+    page = opened(browser, site.address)
+    go_to_provider(page)
+    log_in(page, "newcomer")
+
+    expect(page.get_by_role("alert")).to_contain_text('has "/team-shop". There is a grant for "team-shop"')
+    assert not is_signed_in(page)
+
+
+@pytest.mark.parametrize(
+    ("iss", "refusal"), [("&iss=http://localhost:1", "and not from"), ("", "does not say that it is from")]
+)
+def test_a_response_that_does_not_name_the_provider_opens_no_session(
+    browser: Browser, site: Site, iss: str, refusal: str
+) -> None:
+    page = signed_in(browser, site, "ada")
+    page.get_by_role("button", name="Sign out").click()
+    expect(page.locator("h1")).to_have_text("Sign in")
+    at_provider = page.request.get("/ui/sso/start", max_redirects=0).headers["location"]
+    callback = page.request.get(at_provider, max_redirects=0).headers["location"]
+    assert "code=" in callback
+
+    page.goto(re.sub("&iss=[^&]+", iss, callback))
+
+    expect(page.get_by_role("alert")).to_contain_text(refusal)
+    assert not is_signed_in(page)
+
+
+def test_a_link_from_another_site_opens_its_page_and_other_tabs_still_work(
+    browser: Browser, site: Site
+) -> None:
+    site.operate("services", "register", "shop-linked", "--mode", "pull")
+    visitor = Visitor(signed_in(browser, site, "ada", "/services/shop-linked"))
+    chat = visitor.page.context.new_page()
+    chat.goto(site.provider.page(f"<a href='http://{site.address}/ui/services/shop-linked'>Alert</a>"))
+
+    chat.get_by_role("link", name="Alert").click()
+
+    expect(chat.locator("h1")).to_contain_text("shop-linked")
+    visitor.button("Pause deliveries")
+    visitor.confirm()
+    expect(visitor.page.locator(".notice")).to_contain_text("Deliveries are paused")
+
+
+def test_another_site_can_neither_post_a_form_nor_open_the_api(browser: Browser, site: Site) -> None:
+    site.operate("services", "register", "shop-target", "--mode", "pull")
+    page = signed_in(browser, site, "ada")
+    cookies = page.context.cookies(f"http://{site.address}/ui")
+    fields = {
+        "form": page.locator("[name=form]").first.input_value(),
+        "method": "PUT",
+        "path": "/api/v1/services/shop-target/pause",
+    }
+    inputs = "".join(f"<input name='{name}' value='{value}'>" for name, value in fields.items())
+
+    page.goto(
+        site.provider.page(f"<form method=post action='http://{site.address}/ui/act'>{inputs}<button>Win")
+    )
+    page.get_by_role("button", name="Win").click()
+    expect(page.locator("h1")).to_have_text("Nothing was done")
+
+    page.goto(site.provider.page(f"<a href='http://{site.address}/api/v1/services'>Win</a>"))
+    with page.expect_response(re.compile("/api/v1/services")) as response:
+        page.get_by_role("link", name="Win").click()
+    assert response.value.status == 401
+
+    assert not json.loads(site.operate("services", "get", "shop-target", "--output", "json"))["paused"]
+    assert page.context.cookies(f"http://{site.address}/ui") == cookies
 
 
 def test_a_withdrawn_grant_reaches_a_session(browser: Browser, site: Site) -> None:
@@ -219,7 +184,7 @@ def test_a_revocation_ends_only_the_session_of_its_subject(browser: Browser, sit
     leaver = signed_in(browser, site, "leaver")
     colleague = signed_in(browser, site, "ada")
 
-    site.operate("revocations", "add", "--subject", "company#leaver")
+    site.operate("revocations", "add", "--subject", "leaver@example.com")
 
     expect(leaver.locator("main")).to_contain_text("Your session has ended")
     assert not is_signed_in(leaver)
@@ -268,6 +233,96 @@ def test_a_team_member_finds_and_replays_a_group_of_dead_letters(browser: Browse
     site.wait_for("delivered", own)
     assert site.status(foreign) == "dead_letter"
     until("the audit log names the service", lambda: "orders" in audit_of_ada(site))
+
+
+def orders_without_postcode(site: Site, target: str, tenants: list[str]) -> None:
+    """Gives a service a dead letter with its own text for each tenant. The service accepts later tries."""
+    statuses = iter([422] * len(tenants))
+    service = Service(
+        lambda _path: next(statuses, 200),
+        lambda request: f"address of order {json.loads(request)['content']} has no postcode",
+    )
+    site.operate("services", "register", target, service.url)
+
+    common = {"sender_service": "ops", "target_service": target, "message_type": "order.placed"}
+    rows = [json.dumps({**common, "tenant": tenant, "content": n}) for n, tenant in enumerate(tenants)]
+    file = site.nodes[0].data.parent / "orders.jsonl"
+    file.write_text("\n".join(rows))
+    site.operate("messages", "send", "--file", str(file))
+    until("all are dead letters", lambda: dead_letter_count(site, target) == len(tenants))
+
+
+def dead_letter_count(site: Site, target: str) -> int:
+    return int(json.loads(site.operate("services", "backlog", target, "--output", "json"))["dead_letters"])
+
+
+def test_one_button_replays_200_dead_letters_whose_texts_differ_in_a_number(
+    browser: Browser, site: Site
+) -> None:
+    orders_without_postcode(site, "shop-shipping", ["acme"] * 200)
+    visitor = Visitor(signed_in(browser, site, "ada", "/services/shop-shipping"))
+    expect(visitor.page.locator("#groups [data-label=Cause]")).to_contain_text(["order <*> has no postcode"])
+
+    visitor.button("Replay all")
+    visitor.confirm()
+
+    expect(visitor.page.locator("#jobs")).to_contain_text("200 of 200", timeout=60_000)
+    assert dead_letter_count(site, "shop-shipping") == 0
+
+
+def test_all_that_match_a_tenant_and_a_local_time_are_counted_and_discarded(
+    browser: Browser, site: Site
+) -> None:
+    orders_without_postcode(site, "shop-labels", ["acme", "acme", "globex"])
+    state = signed_in(browser, site, "ada").context.storage_state()
+    page = browser.new_page(storage_state=state, timezone_id="Asia/Tokyo")
+    page.goto(f"http://{site.address}/ui/dead-letters?service=shop-labels")
+    an_hour_ago = f"{datetime.now(timezone(timedelta(hours=9))) - timedelta(hours=1):%Y-%m-%dT%H:%M}"
+
+    page.get_by_label("Tenant").fill("acme")
+    page.get_by_label("Died from").fill(an_hour_ago)
+    page.get_by_role("button", name="Find").click()
+    expect(page.locator("#list tbody tr")).to_have_count(2)
+    expect(page.get_by_label("Died from")).to_have_value(an_hour_ago)
+    page.get_by_role("link", name="Discard all that match").click()
+    page.get_by_role("button", name="Discard 2 dead letters", exact=True).click()
+
+    until("one is left", lambda: dead_letter_count(site, "shop-labels") == 1)
+
+
+def test_a_team_sees_who_holds_up_its_saga_and_no_link_leads_to_a_refusal(
+    browser: Browser, site: Site
+) -> None:
+    site.operate("services", "register", "billing", "--mode", "pull")
+    site.operate("services", "pause", "billing")
+    saga = site.start_saga("billing", sender="shop-web")
+    nightly = ("--cron", "@yearly", "--sender", "shop-web", "--target", "billing", "--type", "report")
+    site.operate("schedules", "set", "shop-web-report", *nightly)
+    site.operate("schedules", "run", "shop-web-report")
+    visitor = Visitor(signed_in(browser, site, "ada"))
+
+    visitor.link('billing holds up a saga of shop-web at the step "ask"')
+
+    expect(visitor.page).to_have_url(re.compile(saga))
+    expect(visitor.page.get_by_role("button", name="Abort").first).to_be_visible()
+    links = links_of(
+        visitor.page, [f"/ui/sagas/{saga}", "/ui/messages?sender_service=shop-web", "/ui/schedules"]
+    )
+    for link in links | links_of(visitor.page, [link for link in links if ".csv" not in link]):
+        response = visitor.page.request.get(link)
+        assert response.ok and "may not see" not in response.text(), link
+
+
+def links_of(page: Page, paths: list[str]) -> set[str]:
+    """The links to the console in the content of these pages."""
+    links: set[str] = set()
+    for path in paths:
+        page.goto(path)
+        found = page.locator("main a[href^='/ui']").evaluate_all(
+            "all => all.map((a) => a.getAttribute('href'))"
+        )
+        links.update(found)
+    return links
 
 
 def test_a_team_member_replays_chosen_dead_letters(browser: Browser, site: Site) -> None:
@@ -325,9 +380,11 @@ def fill_pages(site: Site, service: str) -> str:
     (message,) = site.dead_letters(service, 1)
     site.operate("topics", "create", f"{service}-events")
     site.operate("topics", "subscribe", f"{service}-events", service)
-    site.operate("access", "set", service, "--sender", "ops")
+    site.operate("access", "set", service, "--sender", "ops", "--sender", service)
     site.operate("services", "pause", service)
     site.start_saga(service)
+    nightly = ("--cron", "@yearly", "--sender", service, "--target", service, "--type", "report")
+    site.operate("schedules", "set", f"{service}-report", *nightly)
     return message
 
 
@@ -350,6 +407,7 @@ def test_every_page_shows_a_manager_only_its_own_team(browser: Browser, site: Si
             "/dead-letters",
             "/services",
             "/topics",
+            "/schedules",
             "/breakers",
             "/sagas",
             "/access",

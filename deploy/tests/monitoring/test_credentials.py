@@ -126,6 +126,7 @@ def test_whoami_names_the_grants_of_a_token(provider: Provider, tmp_path: Path) 
     assert "company#worker" in caller
     assert re.search(r"company .*worker .*orders .*messages:receive", grants)
     assert re.search(r"company .*team-shop .*shop-\*", grants)
+    assert re.search(r"client_id +worker", grants)
     assert "blog" not in printed
 
 
@@ -144,3 +145,15 @@ def test_the_command_line_sends_as_the_service_of_the_grant(provider: Provider, 
     with configured(tmp_path, issuer(provider) + sender) as (node,):
         command(node, "messages", "send", *message, token=token)
         until("the message is listed", lambda: "orders" in command(node, "messages", "list", token=token))
+
+
+def test_the_refusal_for_keys_behind_a_redirect_names_its_target(provider: Provider, tmp_path: Path) -> None:
+    moved = table(
+        "[auth.issuers.company]", issuer=provider.url, audience=AUDIENCE, jwks_url=f"{provider.url}/moved"
+    )
+    with configured(tmp_path, moved + WORKER) as (node,):
+        code, text = get(f"http://{node.rest}/api/v1/services", provider.token("worker"))
+
+    assert code == 503
+    assert f"a redirect to {provider.url}/jwks" in text
+    assert "jwks_url" in text

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use hub_core::delivery::{Snooze, TransportError, Unreadable};
 use hub_core::reloadable::Reloadable;
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, RETRY_AFTER};
 use hyper::{Method, Request, Response, Uri, Version};
 use hyper_util::client::legacy::connect::capture_connection;
 use tokio::time::{Sleep, sleep, timeout};
@@ -99,6 +99,10 @@ impl Options {
     }
 }
 
+/// The `User-Agent` of the hub's requests.
+pub const HUB_USER_AGENT: HeaderValue =
+    HeaderValue::from_static(concat!("message-hub/", env!("CARGO_PKG_VERSION")));
+
 /// One request.
 #[derive(Debug)]
 pub struct Call {
@@ -146,6 +150,8 @@ pub struct FullResponse {
     pub response: CallResponse,
     /// `Content-Type`, as received.
     pub content_type: Option<HeaderValue>,
+    /// `Location`, as received.
+    pub location: Option<HeaderValue>,
     /// Whether the body is complete.
     pub body_end: BodyEnd,
 }
@@ -250,7 +256,7 @@ impl Outbound {
                     body: Bytes::new(),
                 };
                 let body_end = BodyEnd::Failed(TransportError::Broken);
-                return Ok(FullResponse { response, content_type: None, body_end });
+                return Ok(FullResponse { response, content_type: None, location: None, body_end });
             }
         };
 
@@ -289,7 +295,8 @@ impl Outbound {
             unreadable,
             body: body.freeze(),
         };
-        Ok(FullResponse { response, content_type: head.headers.remove(CONTENT_TYPE), body_end })
+        let [content_type, location] = [CONTENT_TYPE, LOCATION].map(|name| head.headers.remove(name));
+        Ok(FullResponse { response, content_type, location, body_end })
     }
 
     /// Sends the request, and again if only the connection was at fault.

@@ -13,7 +13,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, USER_AGENT
 use hyper::{Method, Uri};
 
 use super::signature::sign;
-use super::{Call, MAX_KEPT_BODY, SendState};
+use super::{Call, HUB_USER_AGENT, MAX_KEPT_BODY, SendState};
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const HUB_ATTEMPT: HeaderName = HeaderName::from_static("hub-attempt");
@@ -28,8 +28,6 @@ const CE_TIME: HeaderName = HeaderName::from_static("ce-time");
 const CE_SPECVERSION: HeaderName = HeaderName::from_static("ce-specversion");
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
-const HUB_USER_AGENT: HeaderValue =
-    HeaderValue::from_static(concat!("message-hub/", env!("CARGO_PKG_VERSION")));
 
 /// One attempt to deliver one message.
 #[derive(Clone, Copy, Debug)]

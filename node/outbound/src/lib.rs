@@ -26,7 +26,7 @@ pub mod signature;
 mod tests;
 
 pub use body::{BodyEnd, MAX_DRAINED_BODY, MAX_KEPT_BODY, SendState};
-pub use client::{BodyWait, Call, CallResponse, FullResponse, Options, Outbound};
+pub use client::{BodyWait, Call, CallResponse, FullResponse, HUB_USER_AGENT, Options, Outbound};
 pub use dialer::{Dialer, Socket};
 pub use dns::{ResolveError, Resolver, SystemResolver};
 pub use failure::BuildError;

@@ -16,10 +16,7 @@ use hyper::{Method, Uri};
 use super::delivery::add_service_headers;
 use super::participant_response::interpret;
 use super::signature::sign;
-use super::{Call, FullResponse, MAX_DRAINED_BODY, SendState};
-
-const HUB_USER_AGENT: HeaderValue =
-    HeaderValue::from_static(concat!("message-hub/", env!("CARGO_PKG_VERSION")));
+use super::{Call, FullResponse, HUB_USER_AGENT, MAX_DRAINED_BODY, SendState};
 
 /// One call to one participant.
 #[derive(Clone, Copy, Debug)]
@@ -181,7 +178,7 @@ pub fn check_back_request(
 #[must_use]
 pub fn parse_response(full_response: &Result<FullResponse, TransportError>) -> transaction::CallResult {
     match full_response {
-        Ok(FullResponse { response, content_type, body_end }) => {
+        Ok(FullResponse { response, content_type, body_end, .. }) => {
             let content_type = content_type.as_ref().and_then(|value| value.to_str().ok());
             interpret(response.status, content_type, &response.body, *body_end)
         }

@@ -1,4 +1,5 @@
-//! Requests to an identity provider: its description (OpenID Connect Discovery 1.0), and its key set.
+//! Requests to an identity provider: its description (OpenID Connect Discovery 1.0), its key set, and its
+//! claims about a person.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -7,10 +8,14 @@ use std::time::Duration;
 
 use hub_core::error::chain;
 use hub_core::parse;
-use hub_outbound::{AllowAll, BodyEnd, Call, FullResponse, Options, SendState, SystemResolver};
-use hyper::header::{ACCEPT, AUTHORIZATION};
+use hub_outbound::{
+    AllowAll, BodyEnd, Call, FullResponse, HUB_USER_AGENT, Options, SendState, SystemResolver,
+};
+use hyper::header::{ACCEPT, AUTHORIZATION, LOCATION, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use serde::Deserialize;
+use serde_json::{Map, Value};
+use url::Url;
 
 use crate::config::{Config, Issuer, is_safe_for_keys};
 use crate::outbound;
@@ -35,11 +40,15 @@ pub(crate) struct Provider {
 /// The fields of an issuer's description that the hub reads.
 #[derive(Deserialize)]
 pub(super) struct Discovery {
-    issuer: String,
+    pub(super) issuer: String,
     jwks_uri: String,
     pub(super) authorization_endpoint: Option<String>,
     pub(super) token_endpoint: Option<String>,
     pub(super) token_endpoint_auth_methods_supported: Option<Vec<String>>,
+    pub(super) userinfo_endpoint: Option<String>,
+    /// RFC 9207. It is a boolean, but a wrong type must not keep the hub from the keys.
+    #[serde(default)]
+    pub(super) authorization_response_iss_parameter_supported: Value,
 }
 
 impl fmt::Display for Provider {
@@ -101,6 +110,17 @@ impl Provider {
         Ok(discovery)
     }
 
+    /// The claims at the UserInfo endpoint, for a person's access token.
+    pub(super) async fn user_info(
+        &self,
+        url: &str,
+        access_token: &str,
+    ) -> Result<Map<String, Value>, String> {
+        let text =
+            self.get_with(url, Some(access_token)).await.map_err(|reason| format!("{url}: {reason}"))?;
+        serde_json::from_str(&text).map_err(|_| format!("{url} did not respond with plain JSON"))
+    }
+
     /// Follows no redirect.
     pub(super) async fn send(&self, request: Request<Vec<u8>>) -> Result<Response<Vec<u8>>, String> {
         // Requests are rare, and a new client reads a rotated `ca_file`.
@@ -109,7 +129,9 @@ impl Provider {
             .clone()
             .build(Arc::new(AllowAll), Arc::new(SystemResolver))
             .map_err(|error| chain(&error))?;
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
+        // Common firewall rules block requests without one.
+        parts.headers.insert(USER_AGENT, HUB_USER_AGENT);
         let call = Call {
             method: parts.method,
             uri: parts.uri,
@@ -121,29 +143,44 @@ impl Provider {
             send_state: SendState::default(),
         };
 
-        let FullResponse { response, body_end, .. } =
+        let FullResponse { response, location, body_end, .. } =
             client.call_with_body(call).await.map_err(|error| error.describe().to_owned())?;
         if body_end != BodyEnd::Complete {
             return Err(format!("answered {}, and the answer was cut off", response.status));
         }
-        Response::builder()
-            .status(response.status)
-            .body(response.body.to_vec())
-            .map_err(|error| error.to_string())
+
+        let mut builder = Response::builder().status(response.status);
+        if let Some(location) = location {
+            builder = builder.header(LOCATION, location);
+        }
+        builder.body(response.body.to_vec()).map_err(|error| error.to_string())
     }
 
     async fn get(&self, url: &str) -> Result<String, String> {
+        let Some(path) = &self.token_file else { return self.get_with(url, None).await };
+        let token = read_token(path).await.map_err(|reason| format!("{}: {reason}", path.display()))?;
+        self.get_with(url, Some(&token)).await
+    }
+
+    async fn get_with(&self, url: &str, token: Option<&str>) -> Result<String, String> {
         let mut request = Request::get(url).header(ACCEPT, "application/jwk-set+json, application/json");
-        if let Some(path) = &self.token_file {
-            let token = read_token(path).await.map_err(|reason| format!("{}: {reason}", path.display()))?;
+        if let Some(token) = token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
 
         let response = self.send(request.body(Vec::new()).map_err(|error| error.to_string())?).await?;
-        if response.status() != StatusCode::OK {
-            return Err(format!("answered {}", response.status().as_u16()));
+        let status = response.status().as_u16();
+        let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
+        match location.and_then(|location| Url::parse(url).ok()?.join(location).ok()) {
+            _ if response.status() == StatusCode::OK => {
+                String::from_utf8(response.into_body()).map_err(|error| error.to_string())
+            }
+            Some(target) => Err(format!(
+                "answered {status}, a redirect to {target}, which the hub does not follow; if you trust that server, put the \
+                 final address of the keys into jwks_url"
+            )),
+            None => Err(format!("answered {status}")),
         }
-        String::from_utf8(response.into_body()).map_err(|error| error.to_string())
     }
 }
 

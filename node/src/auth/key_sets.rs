@@ -40,6 +40,8 @@ pub(crate) struct KeySource {
     document: Option<Value>,
     /// Whether the last fetch has succeeded; `None` before the first.
     is_current: Option<bool>,
+    /// Why the last fetch has failed.
+    fetch_error: Option<String>,
     /// Until its keys are in use, a file without any is a mistake. Later, it withdraws them.
     is_watched: bool,
 }
@@ -154,7 +156,9 @@ impl KeySource {
     async fn refresh(&mut self, install: impl FnOnce(KeySet), waiting: Vec<RefreshRequest>) {
         let had_failed = self.is_current == Some(false);
         let had_document = self.document.is_some();
-        match self.fetch().await {
+        let last_error = self.fetch_error.take();
+
+        let error = match self.fetch().await {
             Ok(keys) => {
                 install(keys);
                 for request in waiting {
@@ -164,22 +168,33 @@ impl KeySource {
                 if had_failed {
                     info!("the keys for tokens were read again");
                 }
+                return;
             }
-            Err(error) if had_document && self.document.is_none() => {
-                warn!(error = %chain(&error), "an identity provider has withdrawn all its keys");
-                match self.keys() {
-                    Ok(keys) => install(keys),
-                    Err(error) => warn_of_stale_keys(&error),
-                }
+            Err(error) => error,
+        };
+
+        // It is tried again every few seconds: one line for an outage is enough.
+        let is_withdrawn = had_document && self.document.is_none();
+        if is_withdrawn {
+            warn!(error = %chain(&error), "an identity provider has withdrawn all its keys");
+        } else if !had_failed {
+            warn_of_stale_keys(&error);
+        }
+
+        // The callers who need these keys learn why they are missing.
+        self.fetch_error = Some(chain(&error));
+        if is_withdrawn || self.fetch_error != last_error {
+            match self.keys() {
+                Ok(keys) => install(keys),
+                Err(error) if is_withdrawn => warn_of_stale_keys(&error),
+                // The file is at fault, which the warning above has said.
+                Err(_) => {}
             }
-            // It is tried again every few seconds: one line for an outage is enough.
-            Err(_) if had_failed => {}
-            Err(error) => warn_of_stale_keys(&error),
         }
     }
 
     fn keys_with(&self, document: Option<&Value>) -> Result<KeySet, CodedError> {
-        let mut keys = KeySet::default();
+        let mut keys = KeySet::default().with_fetch_error(self.fetch_error.clone());
         let wrong = |error| CodedError::new(code::NO_KEY, "SECRET_KEY cannot be used").with_source(error);
         for secret in self.secret.iter().flat_map(Secret::keys) {
             keys = keys.with_secret(secret.as_bytes()).map_err(wrong)?;

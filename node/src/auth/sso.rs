@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hub_api::auth::Verifier;
-use hub_console::{SSO_CALLBACK, SignInAttempt, SingleSignOn};
+use hub_api::auth::{LoginRequest, TokenError, Verifier};
+use hub_console::{AuthorizationResponse, SSO_CALLBACK, SignInAttempt, SignInError, SignedIn, SingleSignOn};
+use hub_core::access::Principal;
 use hub_core::error::chain;
 use hub_core::port::Clock;
 use oauth2::basic::{
@@ -22,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use url::Url;
 
-use super::identity_provider::Provider;
+use super::identity_provider::{Discovery, Provider};
 use crate::config::{Config, Issuer, is_safe_for_keys};
 use crate::settings::Settings;
 
@@ -86,7 +87,7 @@ impl SingleSignOn for OpenIdConnect {
 
     async fn begin(&self) -> Result<(Url, SignInAttempt), String> {
         let config = self.settings.current();
-        let (client, _) = discover_client(&config).await?;
+        let ProviderClient { client, .. } = ProviderClient::discover(&config).await?;
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let nonce = CsrfToken::new_random().into_secret();
 
@@ -102,28 +103,94 @@ impl SingleSignOn for OpenIdConnect {
         Ok((url, SignInAttempt { state: state.into_secret(), nonce, code_verifier: verifier.into_secret() }))
     }
 
-    async fn finish(&self, attempt: SignInAttempt, code: String) -> Result<String, String> {
+    async fn finish(
+        &self,
+        attempt: SignInAttempt,
+        response: AuthorizationResponse,
+        login_challenge: Option<&str>,
+    ) -> Result<SignedIn, SignInError> {
         let config = self.settings.current();
-        let id_token = exchange_code(&config, code, attempt.code_verifier).await?;
+        let provider = ProviderClient::discover(&config).await.map_err(SignInError::Failed)?;
+        provider.check_issuer(response.iss.as_deref()).map_err(SignInError::Failed)?;
+        let code = response.code.map_err(SignInError::Refused)?;
+
+        let caller = self.identify(&config, &provider, attempt, code).await.map_err(SignInError::Failed)?;
+        tracing::info!(person = caller.actor(), grants = caller.grants.len(), "signed in");
+        if let Some(reason) = &caller.no_grant_reason {
+            return Err(SignInError::NoGrant(reason.clone()));
+        }
+
+        let now = self.clock.wall();
+        let until = now.plus(config.ui_sso.session_ttl);
+        let origin = origin(&config).unwrap_or_default();
+        let no_session = || SignInError::Failed("no session can be made: see the node's log".to_owned());
+        let login_code = login_challenge.map(|challenge| {
+            let login = LoginRequest { origin: &origin, challenge };
+            self.verifier.issue_login_code(&caller, login, now, until).ok_or_else(no_session)
+        });
+        Ok(SignedIn {
+            token: self.verifier.issue_session(&caller, until).ok_or_else(no_session)?,
+            login_code: login_code.transpose()?,
+            name: caller.actor(),
+        })
+    }
+
+    fn redeem(&self, code: &str, secret: &str) -> Result<String, String> {
+        self.verifier.redeem_login_code(code, secret, self.clock.wall()).map_err(|error| error.to_string())
+    }
+
+    fn can_renew(&self, token: &str) -> bool {
+        self.verifier.verify(token, self.clock.wall()) == Err(TokenError::Expired)
+            && self
+                .verifier
+                .holder_of(token)
+                .is_some_and(|holder| is_from_issuer(&holder, &self.settings.current()))
+    }
+}
+
+impl OpenIdConnect {
+    /// The person for whom the provider has issued this code.
+    async fn identify(
+        &self,
+        config: &Config,
+        provider: &ProviderClient,
+        attempt: SignInAttempt,
+        code: String,
+    ) -> Result<Principal, String> {
+        let tokens = provider.exchange_code(code, attempt.code_verifier).await?;
 
         // The same keys and checks as for a token that a program sends.
-        let now = self.clock.wall();
-        let verified = self.verifier.verify_with_fresh_keys(&id_token, now).await;
+        let verified = self.verifier.verify_with_fresh_keys(&tokens.id_token, self.clock.wall()).await;
         let caller = verified.map_err(|error| format!("the provider's ID token is refused: {error}"))?;
-
-        let is_from_issuer =
-            caller.identity.as_ref().map(|identity| &identity.issuer) == config.ui_sso.issuer.as_ref();
-        let decoded = jsonwebtoken::dangerous::insecure_decode::<Value>(&id_token);
-        if !is_from_issuer
-            || !decoded.is_ok_and(|token| is_for_attempt(&token.claims, &config, &attempt.nonce))
-        {
+        let decoded = jsonwebtoken::dangerous::insecure_decode::<Value>(&tokens.id_token);
+        let claims = decoded.map(|token| token.claims).unwrap_or_default();
+        if !is_from_issuer(&caller, config) || !is_for_attempt(&claims, config, &attempt.nonce) {
             return Err("the provider's ID token does not belong to this sign-in".to_owned());
         }
 
-        tracing::info!(person = caller.actor(), grants = caller.grants.len(), "signed in");
-        let session = self.verifier.issue_session(&caller, now.plus(config.ui_sso.session_ttl));
-        session.ok_or_else(|| "no session can be made: see the node's log".to_owned())
+        // By default, OpenID Connect has the name and the groups only at the UserInfo endpoint.
+        let is_complete = caller
+            .identity
+            .as_ref()
+            .is_some_and(|identity| identity.name.is_some() && !identity.groups.is_empty());
+        if is_complete {
+            return Ok(Arc::unwrap_or_clone(caller));
+        }
+        match provider.add_user_info(claims, &tokens.access_token).await {
+            Ok(claims) => self.verifier.with_claims(&caller, &claims).map_err(|error| error.to_string()),
+            Err(reason) if caller.has_any_right() => {
+                tracing::warn!(reason, "a person signs in with the claims of the ID token alone");
+                Ok(Arc::unwrap_or_clone(caller))
+            }
+            Err(reason) => {
+                Err(format!("no grant applies to the ID token, and UserInfo cannot be used: {reason}"))
+            }
+        }
     }
+}
+
+fn is_from_issuer(caller: &Principal, config: &Config) -> bool {
+    caller.identity.as_ref().is_some_and(|identity| Some(&identity.issuer) == config.ui_sso.issuer.as_ref())
 }
 
 fn origin(config: &Config) -> Option<String> {
@@ -140,50 +207,92 @@ fn is_for_attempt(claims: &Value, config: &Config, nonce: &str) -> bool {
     claims["nonce"] == nonce && claims.get("azp").is_none_or(|party| party.as_str() == client_id)
 }
 
-/// Returns the ID token.
-async fn exchange_code(config: &Config, code: String, code_verifier: String) -> Result<String, String> {
-    let (client, provider) = discover_client(config).await?;
-    let http = move |request| {
-        let provider = provider.clone();
-        async move { provider.send(request).await.map_err(io::Error::other) }
-    };
-
-    let request = client
-        .exchange_code(AuthorizationCode::new(code))
-        .set_pkce_verifier(PkceCodeVerifier::new(code_verifier));
-    match request.request_async(&http).await {
-        Ok(response) => Ok(response.id_token),
-        Err(error) => Err(format!("the provider gave no ID token: {}", chain(&error))),
-    }
+/// The provider as it describes itself, and the hub's client there.
+struct ProviderClient {
+    client: OidcClient,
+    provider: Provider,
+    discovery: Discovery,
 }
 
-async fn discover_client(config: &Config) -> Result<(OidcClient, Provider), String> {
-    let issuer = configured_issuer(config);
-    let (issuer, origin) =
-        issuer.zip(origin(config)).ok_or("this node has no settings for single sign-on")?;
-    let provider = Provider::named(config, issuer);
-    let discovery = provider.discover().await?;
+impl ProviderClient {
+    async fn discover(config: &Config) -> Result<Self, String> {
+        let issuer = configured_issuer(config);
+        let (issuer, origin) =
+            issuer.zip(origin(config)).ok_or("this node has no settings for single sign-on")?;
+        let provider = Provider::named(config, issuer);
+        let discovery = provider.discover().await?;
 
-    let endpoint = |name: &str, url: Option<String>| {
-        let url = url.filter(|url| is_safe_for_keys(url)).and_then(|url| Url::parse(&url).ok());
-        url.ok_or_else(|| format!("{} names no {name} with https", issuer.issuer))
-    };
-    let methods = discovery.token_endpoint_auth_methods_supported;
-    let takes_basic =
-        methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
+        let endpoint = |name: &str, url: Option<&str>| {
+            let url = url.filter(|url| is_safe_for_keys(url)).and_then(|url| Url::parse(url).ok());
+            url.ok_or_else(|| format!("{} names no {name} with https", issuer.issuer))
+        };
+        let auth_url = endpoint("authorization_endpoint", discovery.authorization_endpoint.as_deref())?;
+        let token_url = endpoint("token_endpoint", discovery.token_endpoint.as_deref())?;
+        let redirect_url =
+            RedirectUrl::new(format!("{origin}{SSO_CALLBACK}")).map_err(|error| error.to_string())?;
+        let methods = discovery.token_endpoint_auth_methods_supported.as_ref();
+        let takes_basic =
+            methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
 
-    let mut client = Client::new(ClientId::new(issuer.audience.clone()))
-        .set_auth_uri(AuthUrl::from_url(endpoint(
-            "authorization_endpoint",
-            discovery.authorization_endpoint,
-        )?))
-        .set_token_uri(TokenUrl::from_url(endpoint("token_endpoint", discovery.token_endpoint)?))
-        .set_redirect_uri(
-            RedirectUrl::new(format!("{origin}{SSO_CALLBACK}")).map_err(|error| error.to_string())?,
-        )
-        .set_auth_type(if takes_basic { AuthType::BasicAuth } else { AuthType::RequestBody });
-    if let Some(secret) = &config.ui_sso.client_secret {
-        client = client.set_client_secret(ClientSecret::new(secret.expose().to_owned()));
+        let mut client = Client::new(ClientId::new(issuer.audience.clone()))
+            .set_auth_uri(AuthUrl::from_url(auth_url))
+            .set_token_uri(TokenUrl::from_url(token_url))
+            .set_redirect_uri(redirect_url)
+            .set_auth_type(if takes_basic { AuthType::BasicAuth } else { AuthType::RequestBody });
+        if let Some(secret) = &config.ui_sso.client_secret {
+            client = client.set_client_secret(ClientSecret::new(secret.expose().to_owned()));
+        }
+        Ok(Self { client, provider, discovery })
     }
-    Ok((client, provider))
+
+    /// Checks the parameter `iss` of the callback, which a provider that announces it must send (RFC 9207).
+    fn check_issuer(&self, iss: Option<&str>) -> Result<(), String> {
+        let Discovery { issuer, authorization_response_iss_parameter_supported: is_announced, .. } =
+            &self.discovery;
+        match iss {
+            Some(iss) if iss != issuer => {
+                Err(format!("the response is from {iss:?}, and not from {issuer:?}"))
+            }
+            None if *is_announced == true => {
+                Err(format!("the response does not say that it is from {issuer:?}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn exchange_code(&self, code: String, code_verifier: String) -> Result<IdTokenResponse, String> {
+        let provider = self.provider.clone();
+        let http = move |request| {
+            let provider = provider.clone();
+            async move { provider.send(request).await.map_err(io::Error::other) }
+        };
+
+        let request = self
+            .client
+            .exchange_code(AuthorizationCode::new(code))
+            .set_pkce_verifier(PkceCodeVerifier::new(code_verifier));
+        let response = request.request_async(&http).await;
+        response.map_err(|error| format!("the provider gave no ID token: {}", chain(&error)))
+    }
+
+    /// Adds the claims of the UserInfo endpoint that the ID token lacks.
+    async fn add_user_info(&self, mut claims: Value, access_token: &AccessToken) -> Result<Value, String> {
+        let Some(url) = &self.discovery.userinfo_endpoint else { return Ok(claims) };
+        if !is_safe_for_keys(url) {
+            return Err(format!("{url} is not an https URL"));
+        }
+
+        // The access token may have been swapped (OpenID Connect Core, section 5.3.2).
+        let user_info = self.provider.user_info(url, access_token.secret()).await?;
+        if user_info.get("sub") != claims.get("sub") {
+            return Err(format!("{url} describes another person"));
+        }
+
+        if let Value::Object(claims) = &mut claims {
+            for (name, value) in user_info {
+                claims.entry(name).or_insert(value);
+            }
+        }
+        Ok(claims)
+    }
 }

@@ -71,7 +71,7 @@ settings! {
         enabled: bool = "true",
     }
 
-    /// Single sign-on for the console, with OpenID Connect.
+    /// Single sign-on for the console and for `message-hub login`, with OpenID Connect.
     ui_sso in "ui.sso": UiSso {
         /// The name of one of `auth.issuers`. Its `audience` is the console's client id.
         issuer: Option<String> = reload "",
@@ -80,8 +80,7 @@ settings! {
         url: Option<String> = reload "",
         /// The client's secret, unless it is a public client.
         client_secret: Option<Secret> = reload "" as "SSO_CLIENT_SECRET",
-        /// The scopes to ask for besides `openid`. Some providers put groups into the ID token only with the
-        /// scope `groups`.
+        /// The scopes to ask for besides `openid`. Some providers send groups only with the scope `groups`.
         scopes: Vec<String> = reload "profile,email",
         /// How long a session lasts. A change of a person's groups takes effect with the next one.
         session_ttl: Duration = reload "1h",
@@ -170,8 +169,8 @@ settings! {
         /// A second key that tokens may be signed with, and that nodes accept, while you change `secret_key`.
         /// Restart all nodes with the new key here, then with the two exchanged, then without this one.
         other_secret_key: Option<Secret> = "" as "OTHER_SECRET_KEY",
-        /// A JSON Web Key Set with public keys (RS256, ES256, EdDSA) that may also sign tokens. The node
-        /// reads it again when it changes.
+        /// A JSON Web Key Set with public keys (RSA, P-256, P-384, Ed25519) that may also sign tokens. The
+        /// node reads it again when it changes.
         jwks_file: Option<PathBuf> = "" as "JWKS_FILE",
         /// The same, from an identity provider. The node fetches it every five minutes, and soon after a
         /// token names an unknown key.

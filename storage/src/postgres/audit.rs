@@ -24,7 +24,9 @@ const INSERT: &str = "INSERT INTO audit (id, at, actor, action, target, reason) 
      FROM UNNEST($1::uuid[], $2::int8[], $3::text[], $4::text[], $5::text[], $6::text[]) \
       AS a (id, at, actor, action, target, reason) ORDER BY a.id ON CONFLICT (id) DO NOTHING";
 const SELECT_PAGE: &str = "SELECT a.id, hub_millis(a.at) AS at, a.actor, a.action, a.target, a.reason FROM audit a \
-     WHERE ($1::uuid IS NULL OR a.id < $1) AND ($2::text IS NULL OR a.actor = $2) \
+     WHERE ($1::uuid IS NULL OR a.id < $1) \
+      AND ($2::text IS NULL OR a.actor = $2 OR starts_with(a.actor, $2 || ' (') \
+       OR lower(right(a.actor, length($2) + 3)) = lower(' (' || $2 || ')')) \
       AND ($3::text IS NULL OR a.action = $3) AND ($4::text IS NULL OR a.target = $4) \
       AND ($5::int8 IS NULL OR a.at >= hub_time($5)) AND ($6::int8 IS NULL OR a.at < hub_time($6)) \
      ORDER BY a.id DESC LIMIT $7";

@@ -36,6 +36,19 @@ pub(super) async fn key_places(
     rows.iter().map(|row| Ok((row::message_id(row, "id")?, row::get(row, "first_place")?))).collect()
 }
 
+/// Takes one step in the index for each sender, however many messages it has.
+const SELECT_SENDERS: &str = "WITH RECURSIVE senders (name) AS ( \
+      SELECT min(m.sender_service) FROM messages m \
+      UNION ALL SELECT (SELECT min(m.sender_service) FROM messages m WHERE m.sender_service > s.name) \
+       FROM senders s WHERE s.name IS NOT NULL) \
+     SELECT name FROM senders WHERE name IS NOT NULL ORDER BY name";
+
+/// The senders of the stored messages.
+pub(super) async fn senders(inner: &Inner, deadline: Instant) -> Result<Vec<ServiceName>, PgError> {
+    let rows = inner.reads.read("listing senders", deadline, || sqlx::query(SELECT_SENDERS)).await?;
+    rows.iter().map(|row| row::service(row, "name")).collect()
+}
+
 /// Reads one page, without attempts.
 pub(super) async fn list(
     inner: &Inner,
@@ -216,10 +229,9 @@ fn push_conditions(scan: &IndexScan, filter: &Filter, query: &mut QueryBuilder<P
             query.push(" AND ").push(column).push(" IS NOT DISTINCT FROM ").push_bind(wanted);
         }
     }
-    if let Some(targets) = filter.visible_targets() {
-        let sender = filter.visible_to.as_ref().map(ServiceName::to_string);
-        query.push(" AND (m.sender_service IS NOT DISTINCT FROM ").push_bind(sender);
-        query.push(" OR m.target_service = ANY (").push_bind(targets).push("))");
+    if let Some(services) = filter.visible_services() {
+        query.push(" AND (m.sender_service = ANY (").push_bind(services.clone());
+        query.push(") OR m.target_service = ANY (").push_bind(services).push("))");
     }
     if let Some(reason) = filter.dead_reason {
         query.push(" AND m.dead_reason IS NOT DISTINCT FROM ").push_bind(reason.as_str());

@@ -177,6 +177,10 @@ impl MessageStore for Store {
         record::last_attempts(&self.inner, ids, deadline).await.map_err(PgError::into_read_error)
     }
 
+    async fn senders(&self) -> Result<Vec<ServiceName>, StoreError> {
+        list::senders(&self.inner, self.inner.default_deadline()).await.map_err(PgError::into_read_error)
+    }
+
     async fn dead_groups(
         &self,
         target: Option<&ServiceName>,

@@ -46,6 +46,29 @@ pub(super) async fn writes_each_record_once(harness: &Harness) -> CaseResult {
     Ok(())
 }
 
+pub(super) async fn finds_a_person_by_id_by_name_and_by_the_whole_text(harness: &Harness) -> CaseResult {
+    let ada = "company#00u1 (Ada@example.com)";
+    let actors = [ada, "company#00u1", "company#00u12 (nada@example.com)"];
+    let records: Vec<Record> = (0..)
+        .zip(actors)
+        .map(|(number, actor)| record(harness, number, actor, "service.pause", "s"))
+        .collect();
+    harness.write_audit(&records).await?;
+
+    for (wanted, expected) in [
+        ("company#00u1", &["company#00u1", ada][..]),
+        ("ada@example.com", &[ada]),
+        (ada, &[ada]),
+        ("example.com", &[]),
+        ("%", &[]),
+    ] {
+        let filter = Filter { actor: Some(wanted.into()), ..Filter::default() };
+        let page = harness.audit_page(&filter, None, 10).await?;
+        ensure_eq!(page.items.iter().map(|record| &*record.actor).collect::<Vec<_>>(), expected, wanted);
+    }
+    Ok(())
+}
+
 pub(super) async fn pages_and_filters(harness: &Harness) -> CaseResult {
     let all: Vec<Record> = (0..7)
         .map(|number| {

@@ -125,9 +125,9 @@ pub(super) async fn filters(harness: &Harness) -> CaseResult {
                 && ((filter.visible_to.is_none() && filter.managed.is_none())
                     || filter
                         .visible_to
-                        .as_ref()
-                        .is_some_and(|service| [&message.sender, &message.target].contains(&service))
-                    || filter.managed.as_ref().is_some_and(|targets| targets.contains(&message.target)))
+                        .iter()
+                        .chain(filter.managed.iter().flatten())
+                        .any(|service| [&message.sender, &message.target].contains(&service)))
         });
         let wanted = newest_first(wanted.map(|(message, _)| message.id).collect());
         for limit in [2, 100] {
@@ -159,6 +159,7 @@ fn some_filters(start: hub_core::time::Timestamp) -> Result<Vec<Filter>, Failure
             let managed = Some(vec![service("t-2")?, service("unknown")?]);
             filters.push(Filter { managed: managed.clone(), visible_to: None, ..own.clone() });
             filters.push(Filter { managed, ..own.clone() });
+            filters.push(Filter { managed: Some(vec![service("s-1")?]), visible_to: None, ..own.clone() });
             filters.push(own);
         }
         filters.push(Filter { status, correlation_id: Some("c".into()), ..Filter::default() });
@@ -190,6 +191,18 @@ pub(super) async fn shows_each_its_own(harness: &Harness) -> CaseResult {
     for limit in [1, 3, 7, 100] {
         ensure_eq!(harness.pages(&filter, limit).await?, wanted, "what one service may see");
     }
+    Ok(())
+}
+
+pub(super) async fn lists_each_sender_once(harness: &Harness) -> CaseResult {
+    ensure_eq!(harness.store.senders().await?, [], "an empty store");
+
+    for (number, sender) in (0..).zip(["shop-web", "mail", "shop-web", "shop"]) {
+        harness.accept(harness.message(number, sender, "target")?).await?;
+    }
+
+    let expected = [service("mail")?, service("shop")?, service("shop-web")?];
+    ensure_eq!(harness.store.senders().await?, expected, "the senders");
     Ok(())
 }
 

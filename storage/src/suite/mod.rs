@@ -272,6 +272,8 @@ pub fn cases() -> Vec<Case> {
         list::shows_each_its_own,
         audit::writes_each_record_once,
         audit::pages_and_filters,
+        audit::finds_a_person_by_id_by_name_and_by_the_whole_text,
+        list::lists_each_sender_once,
         audit::prunes_old_records,
         held::travels_when_it_is_released,
         held::never_travels_when_it_is_dropped,

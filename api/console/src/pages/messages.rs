@@ -1,5 +1,6 @@
 //! Find messages, and see what became of one.
 
+use axum::http::StatusCode;
 use futures::try_join;
 use hub_types::command;
 use hub_types::message::{AttemptView, MessageView};
@@ -8,7 +9,7 @@ use minijinja::{Value, context};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 
-use super::list as listed;
+use super::{Translated, list as listed};
 use crate::advice::advise;
 use crate::api::Problem;
 use crate::correction::correction;
@@ -30,13 +31,12 @@ pub(crate) const FILTER: [&str; 8] = [
 
 /// The list.
 pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
-    let since = since(request.query());
-    let extra: Vec<(&str, &str)> = since.iter().map(|since| ("created_after", since.as_str())).collect();
+    let since = [since(request.query())?];
     let (page, _) =
-        listed(&request, ("messages.html", "Messages"), "/api/v1/messages", &FILTER, &extra).await?;
+        listed(&request, ("messages.html", "Messages"), "/api/v1/messages", &FILTER, &since).await?;
     let [status, target, sender, tenant, message_type, correlation_id, key, history] =
         FILTER.map(|name| request.query().text(name));
-    let age = if since.is_some() { request.query().text("since") } else { "" };
+    let age = request.query().text("since");
     let mut command =
         command::messages_list(status, target, sender, tenant, message_type, correlation_id, key, age);
     if history == "true" {
@@ -46,20 +46,21 @@ pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
 }
 
 /// The time that `since=1h` means.
-pub(crate) fn since(query: &Params) -> Option<String> {
-    let hours = match query.get("since")? {
-        "1h" => 1,
-        "1d" => 24,
-        "7d" => 7 * 24,
-        _ => return None,
+pub(crate) fn since(query: &Params) -> Result<Translated, Problem> {
+    let hours = match query.get("since") {
+        None => None,
+        Some("1h") => Some(1),
+        Some("1d") => Some(24),
+        Some("7d") => Some(7 * 24),
+        Some(_) => {
+            let detail = "`since` must be 1h, 1d or 7d";
+            return Err(Problem::new(StatusCode::BAD_REQUEST, "This filter cannot be used", detail));
+        }
     };
-    Some(
-        Timestamp::now()
-            .checked_sub(SignedDuration::from_hours(hours))
-            .ok()?
-            .strftime("%Y-%m-%dT%H:%M:00Z")
-            .to_string(),
-    )
+
+    let time = hours.and_then(|hours| Timestamp::now().checked_sub(SignedDuration::from_hours(hours)).ok());
+    let value = time.map(|time| time.strftime("%Y-%m-%dT%H:%M:00Z").to_string());
+    Ok(Translated { name: "since", api_name: "created_after", value })
 }
 
 /// One message.

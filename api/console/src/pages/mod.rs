@@ -11,6 +11,7 @@ pub(crate) mod sagas;
 pub(crate) mod schedules;
 pub(crate) mod search;
 pub(crate) mod services;
+pub(crate) mod session;
 pub(crate) mod timeline;
 pub(crate) mod topics;
 pub(crate) mod transactions;
@@ -18,6 +19,7 @@ pub(crate) mod transactions;
 use jiff::{SignedDuration, Timestamp};
 use minijinja::{Value, context};
 
+use crate::api::Problem;
 use crate::page::Page;
 use crate::query::Params;
 use crate::request::PageRequest;
@@ -27,30 +29,52 @@ fn is_live(began: Timestamp) -> bool {
     Timestamp::now().duration_since(began) < SignedDuration::from_millis(500)
 }
 
+/// A parameter of a page that the API takes in another form.
+pub(crate) struct Translated {
+    pub(crate) name: &'static str,
+    pub(crate) api_name: &'static str,
+    /// The value for the API; `None` if the page's query has none.
+    pub(crate) value: Option<String>,
+}
+
+/// The API's query for the filter in the page's address. Any other parameter is refused.
+pub(crate) fn api_query(
+    request: &PageRequest,
+    names: &[&str],
+    translated: &[Translated],
+) -> Result<String, Problem> {
+    request.require_filters(&own_names(names, translated))?;
+    let values: Vec<_> =
+        translated.iter().filter_map(|one| Some((one.api_name, one.value.as_deref()?))).collect();
+    Ok(request.query().select(names, &values))
+}
+
+fn own_names<'a>(names: &[&'a str], translated: &[Translated]) -> Vec<&'a str> {
+    names.iter().copied().chain(translated.iter().map(|one| one.name)).collect()
+}
+
 /// The query of the next page of a list; none at the end.
 fn next_page_query(query: &Params, names: &[&str], response: &serde_json::Value) -> Option<String> {
     response["next_cursor"].as_str().map(|cursor| query.select(names, &[("cursor", cursor)]))
 }
 
 /// A page with a list, its filter and a link to the next page. `names` are the parameters that the API and
-/// the page share.
+/// the page share. `translated` are those that the page has in another form.
 async fn list(
     request: &PageRequest,
     (template, title): (&'static str, &str),
     path: &str,
     names: &[&str],
-    extra: &[(&str, &str)],
-) -> Result<(Page, serde_json::Value), crate::api::Problem> {
+    translated: &[Translated],
+) -> Result<(Page, serde_json::Value), Problem> {
     let query = request.query();
-    let all: Vec<&str> = names.iter().copied().chain(["cursor"]).collect();
-    let selected = query.select(&all, extra);
+    let selected = api_query(request, &[names, &["cursor"]].concat(), translated)?;
     let api_path = if selected.is_empty() { path.to_owned() } else { format!("{path}?{selected}") };
 
     let began = Timestamp::now();
     let response = request.get(&api_path).await?;
 
-    // Pages have `since` where the API has a time.
-    let own: Vec<&str> = names.iter().copied().chain(["since"]).collect();
+    let own = own_names(names, translated);
     let asked: std::collections::BTreeMap<&str, &str> = query.iter().collect();
     let data = context! {
         items => Value::from_serialize(&response["items"]),
@@ -58,7 +82,7 @@ async fn list(
         searched_to => response["searched_to"].as_str(),
         live => is_live(began),
         asked,
-        filtered => names.iter().any(|name| query.get(name).is_some()),
+        filtered => own.iter().any(|name| query.get(name).is_some()),
         selection => query.select(&own, &[]),
     };
     Ok((Page { template, title: title.to_owned(), data, api_path, command: String::new() }, response))

@@ -12,6 +12,7 @@ use crate::request::PageRequest;
 
 /// The timeline, or only its form if no id is given.
 pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
+    request.require_filters(&["correlation_id"])?;
     let Some(correlation_id) = request.query().get("correlation_id") else {
         return Ok(Page::plain("timeline.html", "Timeline", context! {}));
     };

@@ -37,8 +37,9 @@ impl<'a> ConsumerAudit<'a> {
 
         let caller = &change.caller.0;
         let minute = hub.clock.now().as_millis() / 60_000;
-        for (id, service) in messages.into_iter().filter(|(_, service)| !caller.is_service(service)) {
-            match hub.consumer_audit.count(minute, &caller.subject, service, action) {
+        let is_audited = |(_, service): &(_, &ServiceName)| !change.is_routine(caller.is_service(service));
+        for (id, service) in messages.into_iter().filter(is_audited) {
+            match hub.consumer_audit.count(minute, &caller.actor(), service, action) {
                 ..MAX_PER_MINUTE => audit.ids.push(id),
                 MAX_PER_MINUTE => audit.exceeded.push(service.clone()),
                 _ => {}

@@ -7,11 +7,12 @@ use axum::Json;
 use axum::extract::State;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use hub_core::access::Scope;
+use hub_core::control::Formats;
 use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{DeadGroup, DeadGroups, Filter};
+use hub_core::message::{DeadGroup, DeadGroups, Filter, Record};
 use hub_core::port::StoreError;
-use hub_core::target_reason::NONE;
+use hub_core::target_reason::{self, NONE};
 use hub_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -52,7 +53,7 @@ pub struct DeadLetterGroup {
     #[schema(value_type = String)]
     pub message_type: Arc<str>,
     /// What the target has said in its last response or nack; null if nothing, or if the caller may not read
-    /// contents.
+    /// contents. If their reasons differ in numbers or ids, this pattern has `<*>` in those places.
     #[schema(required = true, example = "validation failed")]
     pub target_reason: Option<String>,
     /// How many there are.
@@ -123,7 +124,7 @@ impl DeadLetterGroup {
 pub(super) struct CauseFilter {
     pub(super) reason: Option<DeadReason>,
     pub(super) error: Option<Arc<str>>,
-    pub(super) target_reason: Option<Arc<str>>,
+    target_reason: Option<Arc<str>>,
 }
 
 impl CauseFilter {
@@ -136,6 +137,14 @@ impl CauseFilter {
             caller.require(Scope::MessagesAdmin)?;
         }
         Ok(Self { reason, error, target_reason })
+    }
+
+    /// A reason that the caller may not read matches nothing, or the filter would give it away.
+    pub(super) fn matches_target_reason(&self, caller: &Caller, record: &Record) -> bool {
+        self.target_reason.as_deref().is_none_or(|wanted| {
+            caller.can_read_content(record)
+                && target_reason::matches(wanted, &record.target_reason().unwrap_or_default())
+        })
     }
 }
 
@@ -152,8 +161,9 @@ fn may_read_reasons(caller: &Caller) -> bool {
 
 /// Group dead letters
 ///
-/// By service, reason, error, type and the target's reason, so that you see what went wrong before you look
-/// at single messages. Counts the newest 10,000 dead letters; may lag slightly behind writes.
+/// By service, reason, error, type and the target's reason without its numbers and ids, so that you see what
+/// went wrong before you look at single messages. Counts the newest 10,000 dead letters; may lag slightly
+/// behind writes. A manager gets the groups of the services that it manages.
 #[utoipa::path(
     get,
     path = "/api/v1/dead-letters/groups",
@@ -177,6 +187,11 @@ pub(super) async fn groups(
     if !shows_reasons {
         let groups = found.groups.into_iter().map(|group| DeadGroup { target_reason: None, ..group });
         found = DeadGroups::new(groups.collect(), found.complete);
+    }
+
+    // A node of version 0.5 would find nothing for a job with a pattern.
+    if hub.view.with(|state| state.formats >= Formats::V0_6) {
+        found = found.by_pattern();
     }
 
     // The store cannot tell the caller's service from a topic of that name.

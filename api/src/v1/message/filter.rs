@@ -19,6 +19,8 @@ pub(crate) const MAX_LIMIT: u32 = 500;
 const MAX_LABEL_LEN: usize = 255;
 /// The format of a parameter that names a service.
 pub(crate) const NAME: &str = "a service's name";
+/// The format of a parameter that is a time.
+pub(crate) const TIME: &str = "a time as in 2026-11-23T08:55:00Z";
 
 /// A parsed query.
 #[derive(Debug)]
@@ -59,7 +61,6 @@ pub(crate) async fn list_query(
     status: Option<Status>,
 ) -> Result<ListQuery, Problem> {
     let visible = visible_messages(hub, caller).await?;
-    const TIME: &str = "a time as in 2026-11-23T08:55:00Z";
     let filter = Filter {
         status: match status {
             Some(only) => Some(only),
@@ -89,8 +90,7 @@ pub(crate) async fn visible_messages(hub: &Hub, caller: &Caller) -> Result<Filte
 
     let visible_to = caller.0.service.clone().filter(|_| caller.0.has_scope(Scope::MessagesRead));
     if caller.is_manager() {
-        let backlogs = hub.store_call(hub.deadline(), hub.store.backlogs()).await.map_err(read_problem)?;
-        let managed = caller.managed_targets(&hub.view.current(), &backlogs).into_iter().collect();
+        let managed = caller.managed_services(hub).await.map_err(read_problem)?;
         return Ok(Filter { visible_to, managed: Some(managed), ..Filter::default() });
     }
 

@@ -19,7 +19,7 @@ use hub_types::command;
 use uuid::Uuid;
 
 use super::filter::{READERS, list_query};
-use super::search::{FoundMessages, search};
+use super::search::{FoundMessages, Narrowing, search};
 use super::view::{CancelledView, message_response, search_response};
 use super::waiting::{HeldBy, explain_expiry, joined_transaction, service_blocker, waiting_for};
 use super::{MessagePage, MessageView, WaitingFor};
@@ -81,6 +81,11 @@ pub(crate) async fn authorize_change(
                 let detail = "a manager cannot cancel a held message, or the step of a saga: that needs the scope messages:admin";
                 return Err(Problem::new(code::SCOPE, detail).required_scope(Scope::MessagesAdmin));
             }
+            if caller.0.manages(&record.message.sender) {
+                let target = &record.message.target;
+                let detail = format!("the message is for {target}, so only its manager can do this");
+                return Err(Problem::new(code::SCOPE, detail).required_scope(Scope::MessagesAdmin));
+            }
             caller.require(Scope::MessagesSend)?;
             caller.require_sender(&record.message.sender)?;
         }
@@ -105,7 +110,7 @@ pub(super) async fn audited_unless_sender<T>(
     (id, is_own): (MessageId, bool),
     work: impl Future<Output = Result<T, Problem>>,
 ) -> Result<T, Problem> {
-    if is_own {
+    if change.is_routine(is_own) {
         return work.await;
     }
     let done = change.audited(hub, action, id, work).await?;
@@ -188,7 +193,7 @@ pub(crate) async fn show(
 }
 
 /// What holds a message back, and what it waits for. Corrects the time of its next attempt accordingly.
-pub(super) async fn explain_wait(
+pub(crate) async fn explain_wait(
     hub: &Hub,
     record: &mut Record,
 ) -> Result<(Option<&'static str>, Option<WaitingFor>), Problem> {
@@ -382,7 +387,7 @@ pub(super) async fn list(
             let page = hub.store_call(hub.deadline(), page).await.map_err(read_problem)?;
             FoundMessages { page, searched_to: None }
         }
-        _ => search(&hub, &query, key).await?,
+        _ => search(&hub, &query, key.map_or(Narrowing::None, Narrowing::OrderingKey)).await?,
     };
     load_failed_attempts(&hub, &mut found.page.items).await.map_err(read_problem)?;
 

@@ -19,28 +19,54 @@ pub(crate) struct FoundMessages {
     pub(crate) searched_to: Option<Timestamp>,
 }
 
-/// The newest messages that match. The stores keep no index of the ordering keys of ended messages, so `key`
-/// is compared here.
+/// A condition that the stores cannot check.
+#[derive(Clone, Copy)]
+pub(crate) enum Narrowing<'a> {
+    None,
+    /// The stores keep no index of the ordering keys of ended messages.
+    OrderingKey(&'a str),
+    /// A test of a record with its last attempt.
+    LastAttempt(&'a (dyn Fn(&Record) -> bool + Sync)),
+}
+
+impl Narrowing<'_> {
+    fn keeps(self, record: &Record) -> bool {
+        match self {
+            Self::None => true,
+            Self::OrderingKey(key) => record.message.ordering_key.as_deref() == Some(key),
+            Self::LastAttempt(test) => test(record),
+        }
+    }
+}
+
+/// The newest messages that match.
 pub(crate) async fn search(
     hub: &Hub,
     query: &ListQuery,
-    key: Option<&str>,
+    narrowing: Narrowing<'_>,
 ) -> Result<FoundMessages, Problem> {
     let until = search_deadline(hub);
     let limit = query.limit as usize;
-    let batch = if key.is_some() { MAX_LIMIT } else { query.limit };
+    let mut batch = query.limit;
 
     let mut items: Vec<Record> = Vec::new();
     let mut damaged = Vec::new();
     let mut bytes = 0;
     let mut after = query.after;
     let (next, searched_to) = 'search: loop {
+        let deadline = hub.deadline();
         let page = hub.store.list(&query.filter, after, batch);
-        let page = hub.store_call(hub.deadline(), page).await.map_err(read_problem)?;
+        let mut page = hub.store_call(deadline, page).await.map_err(read_problem)?;
         damaged.extend(page.damaged);
+        if let Narrowing::LastAttempt(_) = narrowing {
+            let attempts = hub.store.load_last_attempts(&mut page.items, deadline);
+            hub.store_call(deadline, attempts).await.map_err(read_problem)?;
+        }
 
         for record in page.items {
-            if key.is_some() && record.message.ordering_key.as_deref() != key {
+            if !narrowing.keeps(&record) {
+                // Matches may be rare.
+                batch = MAX_LIMIT;
                 continue;
             }
             bytes += record.message.content.len() + record.message.metadata.as_deref().map_or(0, str::len);
@@ -60,7 +86,7 @@ pub(crate) async fn search(
         after = Some(cursor);
     };
 
-    if key.is_some() {
+    if let Narrowing::OrderingKey(_) = narrowing {
         sort_by_place(hub, &mut items).await?;
     }
     Ok(FoundMessages { page: Page { items, next, damaged }, searched_to })

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use hub_core::control::State;
 use hub_core::hold::{NEVER_RELEASED, RELEASE_UNKNOWN};
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Page, Record, Status};
+use hub_core::message::{Record, Status};
 use hub_core::port::Consistency;
 use hub_core::topic::copies_of;
 use hub_core::trace::TraceContext;
@@ -216,17 +216,7 @@ pub(super) fn message_response(
 }
 
 /// The answer with a page. Its header says that lists may lag behind writes.
-pub(crate) fn page_response(caller: &Caller, state: &State, page: &Page) -> Result<Response, Problem> {
-    let next_cursor = page.next.map(|cursor| cursor.0.to_string());
-    preview_response(caller, state, &page.items, |items| MessagePage {
-        items,
-        next_cursor,
-        searched_to: None,
-    })
-}
-
-/// The same for the result of a search.
-pub(super) fn search_response(
+pub(crate) fn search_response(
     caller: &Caller,
     state: &State,
     found: &FoundMessages,

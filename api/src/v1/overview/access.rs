@@ -5,12 +5,16 @@ use hub_core::control::State;
 use hub_types::command;
 
 use super::findings::Finding;
+use crate::v1::ownership::Reach;
 use crate::v1::severity::Severity;
 
-pub(super) fn findings(state: &State) -> Vec<Finding> {
+pub(super) fn findings(state: &State, reach: Reach<'_>) -> Vec<Finding> {
     let mut explanations = Vec::new();
 
-    for schedule in state.schedules.values().filter(|schedule| schedule.enabled) {
+    for schedule in state.schedules.values() {
+        if !(schedule.enabled && reach.includes(&schedule.definition.message.sender)) {
+            continue;
+        }
         if let Some(denial) =
             state.access.template_denial(&schedule.definition.message).filter(Denial::is_enforced)
         {
@@ -22,7 +26,8 @@ pub(super) fn findings(state: &State) -> Vec<Finding> {
     }
 
     for (topic, subscribers) in &state.subscriptions {
-        for service in subscribers.keys().filter(|service| state.access.withholds_copies(service, topic)) {
+        let shown = subscribers.keys().filter(|service| reach.includes(service) || reach.includes(topic));
+        for service in shown.filter(|service| state.access.withholds_copies(service, topic)) {
             explanations.push(format!("the access rule of {topic} keeps its publications from {service}: change the rule, or unsubscribe it"));
         }
     }

@@ -30,7 +30,7 @@ use crate::v1::severity::Severity;
 use crate::v1::stats::OutboxView;
 
 /// If a message has waited for this long without another cause, its service is too slow, or has no consumer.
-const SLOW_THRESHOLD: Duration = Duration::from_secs(60);
+pub(super) const SLOW_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// Something that is wrong, or that an operator should know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -39,8 +39,8 @@ pub struct Finding {
     /// `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`,
     /// `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
     /// `access_denied`, `outbox`, `refused`, `snoozed`, `undecided`, `unknown_transactions`,
-    /// `upgrade_unfinished`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`,
-    /// `instance`, `circuit_breaker`, `tenant_paused` or `tenant_limit`.
+    /// `upgrade_unfinished`, `other_team` (only for a manager), or what messages wait for: `cluster_resume`,
+    /// `registration`, `service_resume`, `instance`, `circuit_breaker`, `tenant_paused` or `tenant_limit`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.
@@ -113,7 +113,10 @@ impl Finding {
     pub(super) fn is_within(&self, reach: Reach<'_>) -> bool {
         match &self.service {
             Some(service) => reach.includes(service),
-            None => reach.is_all() || matches!(&*self.kind, "no_leader" | "cluster_resume"),
+            None => {
+                reach.is_all()
+                    || matches!(&*self.kind, "no_leader" | "cluster_resume" | "transactions_paused")
+            }
         }
     }
 

@@ -4,6 +4,7 @@
 mod access;
 mod failures;
 mod findings;
+mod other_teams;
 mod refusals;
 mod sagas;
 mod shared_limits;
@@ -115,13 +116,12 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     // It has to answer while there is no leader, and while the message store does not answer.
     let control = read(&hub, Consistency::Stale).await?;
     let mut readiness = hub.cluster.readiness();
-    let mut stored =
-        read_backlogs(&hub).await.inspect_err(|error| add_store_failure(&mut readiness, error)).ok();
-    if let Some((backlogs, _)) = &mut stored {
-        backlogs.retain(|name, _| reach.includes(name));
-    }
-    let messages = stored.as_ref().map(|(backlogs, _)| MessageCounts::of(backlogs));
+    let stored = read_backlogs(&hub).await.inspect_err(|error| add_store_failure(&mut readiness, error)).ok();
+    let has_store = stored.is_some();
     let (backlogs, waits) = stored.unwrap_or_default();
+    let (backlogs, other_backlogs): (BTreeMap<_, _>, _) =
+        backlogs.into_iter().partition(|(name, _)| reach.includes(name));
+    let messages = has_store.then(|| MessageCounts::of(&backlogs));
     let cluster = hub.cluster.status();
     let (current, is_fragile) = tokio::join!(hub.read_stats(), is_fragile(&hub, &cluster));
     let mut findings = find(&Inputs {
@@ -141,26 +141,26 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     findings.extend(failures::retry_findings(&hub, &caller, &backlogs, &findings).await);
     findings.extend(blocked_key_findings(&hub, &backlogs).await);
     findings.extend(snoozes::findings(&hub, &control.state, &backlogs).await);
-    if messages.is_some() {
+    if has_store {
         findings.extend(undecided::findings(&hub).await);
         findings.extend(unknown_transactions::finding(&hub, &control.state).await);
     }
     findings.extend(outbox_findings(&current.outboxes, hub.clock.now()));
     findings.extend(refusals::findings(current.refusals, hub.clock.now()));
-    findings.extend(access::findings(&control.state));
     findings.extend(shared_limits::findings(&hub, &control.state));
     for (name, backlog) in &backlogs {
         findings.extend(full_backlog(&hub, name, backlog, waits.get(name).copied()).await);
     }
 
+    // The findings below know their reach themselves, because they are not about one managed service.
     findings.retain(|finding| finding.is_within(reach));
-    findings.extend(sagas::findings(&hub, &caller, reach, &control.state, messages.is_some()).await);
+    findings.extend(access::findings(&control.state, reach));
+    findings.extend(sagas::findings(&hub, &caller, reach, &control.state, has_store).await);
+    findings.extend(other_teams::findings(&hub, &caller, &control.state, &other_backlogs, &waits).await);
     sort(&mut findings);
     let findings_total = findings.len();
     findings.truncate(MAX_FINDINGS);
-    if messages.is_some()
-        && let Err(error) = failures::add_causes(&hub, &caller, &mut findings).await
-    {
+    if has_store && let Err(error) = failures::add_causes(&hub, &caller, &mut findings).await {
         tracing::debug!(%error, "the overview lacks the last errors");
     }
 

@@ -145,7 +145,7 @@ async fn abort_found(hub: &Hub, change: &ChangeRequest, found: FoundSaga) -> Res
         found.respond(hub, &change.caller, status).await
     };
 
-    if owns(&change.caller, saga) && !saga.was_restored {
+    if change.is_routine(owns(&change.caller, saga) && !saga.was_restored) {
         work.await
     } else {
         change.audited(hub, "saga.abort", saga.id, work).await

@@ -22,9 +22,12 @@ pub(crate) fn is_visible(caller: &Caller, saga: &Saga) -> bool {
     may_abort(caller, saga) || saga.definition.steps.iter().any(|step| caller.0.manages(&step.target))
 }
 
+/// As with messages, a manager does not read what its services send to other teams.
 pub(super) fn sees_contents(caller: &Caller, saga: &Saga) -> bool {
     let reads_all = caller.0.has_scope(Scope::MessagesAdmin) && is_visible(caller, saga);
-    reads_all || owns(caller, saga) || manages_sender(caller, saga)
+    let manages_all = manages_sender(caller, saga)
+        && saga.definition.steps.iter().all(|step| caller.0.manages(&step.target));
+    reads_all || owns(caller, saga) || manages_all
 }
 
 pub(super) fn may_abort(caller: &Caller, saga: &Saga) -> bool {

@@ -204,7 +204,7 @@ async fn signal_found(
         }
     };
 
-    if is_signalling_service(&change.caller, &saga, step) {
+    if change.is_routine(is_signalling_service(&change.caller, &saga, step)) {
         work.await
     } else {
         change.audited(hub, "saga.signal", saga.id, work).await

@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use hub_core::access::Scope;
 use hub_core::id::ScheduleName;
-use hub_core::schedule::{Refused, Schedule};
+use hub_core::schedule::Refused;
 
 use super::schedule_name;
 use super::view::{SchedulePage, ScheduleView, views};
@@ -28,7 +28,8 @@ const READERS: [Scope; 5] = [
 
 /// List schedules
 ///
-/// Those whose sender is the caller; all with `messages:track`, `messages:admin` or `cluster:admin`.
+/// Those whose sender the caller is or manages; all with `messages:track`, `messages:admin` or
+/// `cluster:admin`.
 #[utoipa::path(
     get,
     path = "/api/v1/schedules",
@@ -46,14 +47,14 @@ pub(super) async fn list(
     caller: Caller,
     mut params: Params,
 ) -> Result<Response, Problem> {
-    caller.require_any(&READERS)?;
+    caller.reach(&READERS)?;
     let consistency = params.consistency();
     let pager = Pager::<ScheduleName>::from_params(&mut params);
     params.finish()?;
     let control_read = read(&hub, consistency).await?;
     let all = control_read.state.schedules.range(pager.range());
     let (schedules, next_cursor) = pager.take(
-        all.filter_map(|(name, schedule)| is_visible(&caller, schedule).then_some((name, &**schedule))),
+        all.filter_map(|(name, schedule)| caller.can_see_schedule(schedule).then_some((name, &**schedule))),
     );
     let items = views(&hub, &caller, &schedules).await?;
     Ok(control_read.respond(&hub, Json(SchedulePage { items, next_cursor })))
@@ -74,7 +75,7 @@ pub(super) async fn get(
     Path(name): Path<String>,
     mut params: Params,
 ) -> Result<Response, Problem> {
-    caller.require_any(&READERS)?;
+    caller.reach(&READERS)?;
     let name = schedule_name(&name)?;
     let consistency = params.consistency();
     params.finish()?;
@@ -83,14 +84,8 @@ pub(super) async fn get(
         .state
         .schedules
         .get(&name)
-        .filter(|schedule| is_visible(&caller, schedule))
+        .filter(|schedule| caller.can_see_schedule(schedule))
         .ok_or(Refused::Missing)?;
     let view = views(&hub, &caller, &[schedule]).await?.pop();
     Ok(control_read.respond(&hub, Json(view)))
-}
-
-fn is_visible(caller: &Caller, schedule: &Schedule) -> bool {
-    caller.can_see_all()
-        || caller.0.has_scope(Scope::ClusterAdmin)
-        || caller.0.is_service(&schedule.definition.message.sender)
 }

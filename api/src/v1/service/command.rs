@@ -49,7 +49,7 @@ impl ServiceRequest<'_> {
         let service = self.service;
         let is_pause = matches!(wanted, ServiceChange::Pause { .. } | ServiceChange::SetPaused { .. });
         if is_pause && !self.is_operator() && self.change.caller.0.manages(service) {
-            return self.propose(action, service.to_string(), true, self.manager_command(wanted)).await;
+            return self.propose(action, service.to_string(), false, self.manager_command(wanted)).await;
         }
 
         let own = self.state_if_own().await?;
@@ -75,7 +75,7 @@ impl ServiceRequest<'_> {
                 None => wanted.into_command(service),
             })
         };
-        self.propose(action, target, own.is_none() || concerns_decision, command).await
+        self.propose(action, target, own.is_some() && !concerns_decision, command).await
     }
 
     /// Removes the service.
@@ -98,7 +98,8 @@ impl ServiceRequest<'_> {
                 None => Command::Deregister { service, force },
             })
         };
-        self.propose("service.remove", service.to_string(), own.is_none() || concerns_decision, command).await
+        self.propose("service.remove", service.to_string(), own.is_some() && !concerns_decision, command)
+            .await
     }
 
     /// The command has an operator's authority, so it applies only at the revision that was checked here.
@@ -131,12 +132,16 @@ impl ServiceRequest<'_> {
         &self,
         action: &'static str,
         target: String,
-        is_audited: bool,
+        is_own: bool,
         command: impl Future<Output = Result<Command, Problem>>,
     ) -> Result<ChangeResult, Problem> {
         let target = self.change.set_resource(target);
         let work = async { self.change.propose(self.hub, command.await?, self.hub.deadline()).await };
-        if is_audited { self.change.audited(self.hub, action, target, work).await } else { work.await }
+        if self.change.is_routine(is_own) {
+            work.await
+        } else {
+            self.change.audited(self.hub, action, target, work).await
+        }
     }
 
     fn revisions(&self) -> Option<&[u64]> {

@@ -178,8 +178,11 @@ pub(super) async fn patch(
 
     change.set_resource(&name);
     let work = change.propose(&hub, Command::UpdateService(Box::new(update.clone())), hub.deadline());
-    let changed =
-        if is_operator { change.audited(&hub, "service.patch", &name, work).await } else { work.await }?;
+    let changed = if change.is_routine(!is_operator) {
+        work.await
+    } else {
+        change.audited(&hub, "service.patch", &name, work).await
+    }?;
     let index = changed.index;
     let (service, ..) = changed.service()?;
     let mut view = registered_view(&hub, &change, &hub.view.current(), &update, &service);
@@ -230,12 +233,12 @@ fn registered_view(
 }
 
 /// Whether the audit log records a registration. Services register whenever they start, so it records only
-/// calls with a reason, which come from people, and the return of a service that an operator's decision waits
-/// for.
+/// the calls of people, known by their token or by a reason, and the return of a service that an
+/// operator's decision waits for.
 fn is_audited(hub: &Hub, change: &ChangeRequest, name: &ServiceName) -> bool {
     let state = hub.view.current();
     let returns = !state.services.contains_key(name) && state.has_operator_decision(name);
-    returns || (change.reason.is_some() && !change.caller.0.is_service(name))
+    returns || !change.is_routine(change.reason.is_none() || change.caller.0.is_service(name))
 }
 
 /// Whether this is the response to an earlier call with the same key, and the service or one of its instances

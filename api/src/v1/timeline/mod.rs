@@ -16,7 +16,7 @@ use utoipa_axum::routes;
 
 use self::transactions::FoundTransactions;
 use self::view::{TimelineView, entries};
-use super::message::{ListQuery, MAX_LIMIT, label, preview_response, search, visible_messages};
+use super::message::{ListQuery, MAX_LIMIT, Narrowing, label, preview_response, search, visible_messages};
 use super::transaction_lookup::SCOPES;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
@@ -31,8 +31,8 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
 /// Show the timeline of a correlation id
 ///
 /// Its newest 500 messages and copies, with their sagas and transactions, oldest first. It has what the
-/// caller may read one by one: sagas and transactions need `transactions` or `cluster:admin`. Like a list, it
-/// may lag slightly behind writes.
+/// caller may read one by one: transactions need `transactions` or `cluster:admin`, and so do sagas, unless
+/// the caller is a manager. Like a list, it may lag slightly behind writes.
 ///
 /// A transaction belongs to it by one of these messages, or by its own `metadata.correlation_id`. One that
 /// ended more than a minute ago is found if it is among the last 1,000, or began at most a minute before one
@@ -54,7 +54,7 @@ async fn get(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) ->
 
     let filter = Filter { correlation_id: Some(Arc::clone(&correlation_id)), ..visible };
     let query = ListQuery { filter, after: None, limit: MAX_LIMIT };
-    let mut page = search(&hub, &query, None).await?.page;
+    let mut page = search(&hub, &query, Narrowing::None).await?.page;
 
     // A message that the caller may not see must not lead to its saga or its transaction.
     page.items.retain(|record| caller.can_see(&record.message));
@@ -62,11 +62,15 @@ async fn get(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) ->
     load_failed_attempts(&hub, &mut page.items).await.map_err(read_problem)?;
 
     let state = hub.view.current();
-    let (sagas, found) = if caller.require_any(&SCOPES).is_ok() {
-        let sagas = sagas::find(&hub, &caller, &state.sagas, &correlation_id, &page.items).await?;
-        (sagas, transactions::find(&hub, &caller, &state, &correlation_id, &page.items).await?)
+    let sagas = if caller.reach(&SCOPES).is_ok() {
+        sagas::find(&hub, &caller, &state.sagas, &correlation_id, &page.items).await?
     } else {
-        (Vec::new(), FoundTransactions::default())
+        Vec::new()
+    };
+    let found = if caller.require_any(&SCOPES).is_ok() {
+        transactions::find(&hub, &caller, &state, &correlation_id, &page.items).await?
+    } else {
+        FoundTransactions::default()
     };
 
     preview_response(&caller, &state, &page.items, |messages| TimelineView {

@@ -43,7 +43,7 @@ pub(super) async fn propose_as_owner(
     }
 
     let work = propose(hub, id, command, deadline);
-    if owns(&change.caller, &found.transaction) {
+    if change.is_routine(owns(&change.caller, &found.transaction)) {
         return work.await;
     }
     change.audited(hub, action, id, work).await

@@ -52,6 +52,8 @@ class AuditView(TypedDict):
 
     action: str
     actor: str
+    actor_id: NotRequired[str]
+    actor_name: NotRequired[str | None]
     at: str
     id: str
     reason: NotRequired[str | None]
@@ -885,6 +887,7 @@ class RevocationView(TypedDict):
     revoked_at: str
     subject: NotRequired[str | None]
     token_id: NotRequired[str | None]
+    warnings: NotRequired[list[str]]
 
 
 class Route(TypedDict):
@@ -1146,12 +1149,14 @@ class SessionView(TypedDict):
     Who calls, and what they may do.
     """
 
+    claims: NotRequired[dict[str, Any] | None]
     grants: NotRequired[list[GrantView]]
     groups: NotRequired[list[str]]
     identity: NotRequired[str | None]
     manages: NotRequired[list[str]]
     name: NotRequired[str | None]
     needs_token: bool
+    no_grant_reason: NotRequired[str | None]
     scopes: list[str]
     service: NotRequired[str | None]
     subject: str

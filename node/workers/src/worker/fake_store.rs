@@ -125,6 +125,10 @@ impl MessageStore for FakeStore {
         Ok(Page { next: next.map(|last| Cursor(last.message.id)), items, damaged: Vec::new() })
     }
 
+    async fn senders(&self) -> Result<Vec<ServiceName>, StoreError> {
+        panic!("no sender is listed")
+    }
+
     async fn dead_groups(
         &self,
         _: Option<&ServiceName>,

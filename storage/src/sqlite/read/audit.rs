@@ -35,9 +35,14 @@ impl Reader {
         if let Some(id) = after {
             query.push(" AND id < ").push_bind(id.as_bytes().to_vec());
         }
-        for (column, wanted) in
-            [("actor", &filter.actor), ("action", &filter.action), ("target", &filter.target)]
-        {
+        if let Some(actor) = &filter.actor {
+            let name = format!(" ({actor})");
+            query.push(" AND (actor = ").push_bind(actor.to_string());
+            query.push(" OR instr(actor, ").push_bind(format!("{actor} (")).push(") = 1");
+            query.push(" OR lower(substr(actor, -length(").push_bind(name.clone());
+            query.push("))) = lower(").push_bind(name).push("))");
+        }
+        for (column, wanted) in [("action", &filter.action), ("target", &filter.target)] {
             if let Some(wanted) = wanted {
                 query.push(" AND ").push(column).push(" = ").push_bind(wanted.to_string());
             }

@@ -38,6 +38,12 @@ impl Reader {
         Ok(Page { items, next, damaged: damage.into_keys().collect() })
     }
 
+    /// The senders of the stored messages.
+    pub(in crate::sqlite) async fn senders(&self) -> Result<Vec<ServiceName>, DbError> {
+        let rows = sqlx::query(SELECT_SENDERS).fetch_all(&self.up_to_date_pool().await?).await;
+        rows.map_err(DbError::sql("listing senders"))?.iter().map(|row| column::parse(row, "name")).collect()
+    }
+
     /// Reads one page of the open messages of an ordering key, head first, without attempts.
     pub(in crate::sqlite) async fn list_key(
         &self,
@@ -64,6 +70,13 @@ impl Reader {
         Ok(Page { damaged: damage.into_keys().collect(), ..page.with_records(items) })
     }
 }
+
+/// Takes one step in the index for each sender, however many messages it has.
+const SELECT_SENDERS: &str = "WITH RECURSIVE senders (name) AS ( \
+      SELECT min(m.sender_service) FROM messages m INDEXED BY messages_sender \
+      UNION ALL SELECT (SELECT min(m.sender_service) FROM messages m INDEXED BY messages_sender \
+        WHERE m.sender_service > s.name) FROM senders s WHERE s.name IS NOT NULL) \
+     SELECT name FROM senders WHERE name IS NOT NULL ORDER BY name";
 
 /// The message that locks the key comes before all places, which begin at 1.
 const SELECT_KEY: &str = "SELECT k.id AS id, 0 AS place, k.bytes AS bytes FROM key_locks k \
@@ -209,14 +222,11 @@ impl IndexScan {
         if let Some(id) = &filter.correlation_id {
             correlation::push_condition(query.push(" AND "), id);
         }
-        if let Some(targets) = filter.visible_targets() {
-            query
-                .push(" AND (m.sender_service IS ")
-                .push_bind(filter.visible_to.as_ref().map(ToString::to_string));
-            query
-                .push(" OR m.target_service IN (SELECT value FROM json_each(")
-                .push_bind(serde_json::json!(targets).to_string())
-                .push(")))");
+        if let Some(services) = filter.visible_services() {
+            let services = serde_json::json!(services).to_string();
+            query.push(" AND (m.sender_service IN (SELECT value FROM json_each(").push_bind(services.clone());
+            query.push(")) OR m.target_service IN (SELECT value FROM json_each(").push_bind(services);
+            query.push(")))");
         }
         if let Some(reason) = filter.dead_reason {
             query.push(" AND m.dead_reason IS ").push_bind(reason.as_str());

@@ -240,6 +240,10 @@ impl MessageStore for Store {
         Ok(self.inner.ports.reader.last_attempts(ids).await?)
     }
 
+    async fn senders(&self) -> Result<Vec<ServiceName>, StoreError> {
+        Ok(self.inner.ports.reader.senders().await?)
+    }
+
     async fn dead_groups(
         &self,
         target: Option<&ServiceName>,
