@@ -27,8 +27,11 @@ func (c *Client) attempt(ctx context.Context, node string, call call, timeout ti
 	}
 
 	// The connection counts, and not the write: net/http can still be writing when a cancelled request returns.
-	var connected atomic.Bool
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	var dialed, connected atomic.Bool
+	trace := &httptrace.ClientTrace{
+		GetConn: func(string) { dialed.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+	}
 	ctx, cancel := context.WithTimeout(httptrace.WithClientTrace(ctx, trace), timeout)
 	defer cancel()
 
@@ -40,7 +43,9 @@ func (c *Client) attempt(ctx context.Context, node string, call call, timeout ti
 	// An http.Client would follow a redirect, turn the POST into a GET, and report its success.
 	response, err := c.transport.RoundTrip(request)
 	if err != nil {
-		return nil, &callFailure{cause: noResponse(node, err), unknown: connected.Load()}
+		// A transport that does not report its connections may have sent the request.
+		isOpaque := c.isWrapped && !dialed.Load()
+		return nil, &callFailure{cause: noResponse(node, err), unknown: connected.Load() || isOpaque}
 	}
 	defer response.Body.Close()
 

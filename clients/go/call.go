@@ -27,14 +27,9 @@ func (c *Client) Call(ctx context.Context, method, path string, body, result any
 		return notAccepted(fmt.Errorf("the path must look like /messages?limit=1, not %q", path))
 	}
 
-	set := fieldsOf(options)
 	call, err := newCall(method, path, body)
-	if err := errors.Join(err, set.check()); err != nil {
+	if err := errors.Join(err, call.takeKey(options)); err != nil {
 		return notAccepted(err)
-	}
-	call.key = set.takeKey()
-	if len(set) > 0 {
-		return notAccepted(errors.New("the only option of Call is WithIdempotencyKey: put other fields into the body"))
 	}
 
 	if wait, err := strconv.Atoi(target.Query().Get("wait")); err == nil && wait > 0 {
@@ -64,6 +59,29 @@ func newCall(method, path string, body any) (call, error) {
 	var err error
 	made.body, err = encodeJSON(body)
 	return made, err
+}
+
+// newPost makes a call without a body if that has no fields.
+func newPost(path string, body fields, options []Option) (made call, err error) {
+	if len(body) == 0 {
+		made, err = newCall(http.MethodPost, path, nil)
+	} else {
+		made, err = newCall(http.MethodPost, path, body)
+	}
+	err = errors.Join(err, made.takeKey(options))
+	return made, err
+}
+
+// takeKey refuses all options but the idempotency key.
+func (c *call) takeKey(options []Option) error {
+	set := fieldsOf(options)
+	if !set.hasOnly("idempotency_key") {
+		return errors.New("the only option of this call is WithIdempotencyKey")
+	}
+
+	err := set.check()
+	c.key = set.takeKey()
+	return err
 }
 
 // newKey begins with the time, which keeps the hub's index of keys compact.

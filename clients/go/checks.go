@@ -19,7 +19,7 @@ var exclusiveFields = [][2]string{
 	{"topic", "keep_reply"},
 }
 
-// check refuses a message that no hub accepts. The relay would learn that only after the commit.
+// check refuses fields that no hub accepts. The relay would learn that only after the commit.
 func (f fields) check() error {
 	for _, pair := range exclusiveFields {
 		if f[pair[0]] != nil && f[pair[1]] != nil {
@@ -27,7 +27,7 @@ func (f fields) check() error {
 		}
 	}
 
-	for _, field := range []string{"target_service", "topic"} {
+	for _, field := range []string{"target_service", "sender_service", "topic"} {
 		if name, ok := f[field].(string); ok {
 			if err := checkName(field, name); err != nil {
 				return err
@@ -35,7 +35,7 @@ func (f fields) check() error {
 		}
 	}
 
-	for _, field := range []string{"message_type", "ordering_key", "tenant"} {
+	for _, field := range []string{"message_type", "ordering_key", "tenant", "key"} {
 		if text, _ := f[field].(string); strings.ContainsFunc(text, unicode.IsControl) {
 			return fmt.Errorf("%s must have no control characters", field)
 		}
@@ -47,10 +47,12 @@ func (f fields) check() error {
 		f.checkText("idempotency_key", 255),
 		f.checkText("ordering_key", 128),
 		f.checkText("tenant", 128),
+		f.checkText("key", 128),
 		f.checkRange("priority", 0, 9),
 		f.checkRange("max_retries", 0, 100),
 		f.checkRange("delay_seconds", 0, 31_536_000),
 		f.checkRange("ttl_seconds", 1, 315_360_000),
+		f.checkRange("timeout_seconds", 1, 604_800),
 		fields(metadata).checkText("correlation_id", 255),
 		fields(metadata).checkText("reply_to", 255),
 	)

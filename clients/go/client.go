@@ -1,7 +1,8 @@
 // Package messagehub sends and receives messages through Message Hub.
 //
 // A [Client] calls the hub, with retries and failover. A [Receiver] has a service's handlers: serve it over
-// HTTP, or pass it to [Client.Consume]. [Outgoing] sends with a database transaction.
+// HTTP, or pass it to [Client.Consume]. [HandleOnce] runs a handler in a transaction of the service's
+// [Database], and [Outgoing] sends with such a transaction.
 //
 // The package logs to the default logger of [log/slog].
 package messagehub
@@ -46,6 +47,10 @@ type Config struct {
 
 	// Timeout limits all attempts of a call together. The default is 30 seconds.
 	Timeout time.Duration
+
+	// WrapTransport returns the transport for all requests, such as one that traces them. It gets the
+	// client's own, which has the settings above, and can also return another in its place.
+	WrapTransport func(http.RoundTripper) http.RoundTripper
 }
 
 // A Client calls the hub. It is safe for concurrent use, and keeps connections, so create only one.
@@ -54,7 +59,8 @@ type Client struct {
 	nodes     []string
 	timeout   time.Duration
 	tokens    tokenSource
-	transport *http.Transport
+	transport http.RoundTripper
+	isWrapped bool         // the transport is the application's
 	preferred atomic.Int64 // the index of the node that is asked first
 }
 
@@ -87,19 +93,27 @@ func NewClient(config Config) (*Client, error) {
 		return nil, err
 	}
 
+	var transport http.RoundTripper = &http.Transport{
+		Proxy:               proxy,
+		DialContext:         (&net.Dialer{Timeout: connectTimeout}).DialContext,
+		TLSClientConfig:     &tls.Config{RootCAs: roots},
+		TLSHandshakeTimeout: connectTimeout,
+		MaxIdleConnsPerHost: 100,
+		IdleConnTimeout:     30 * time.Second,
+	}
+	if config.WrapTransport != nil {
+		if transport = config.WrapTransport(transport); transport == nil {
+			return nil, errors.New("Config.WrapTransport has returned nil")
+		}
+	}
+
 	return &Client{
-		service: config.Service,
-		nodes:   nodes,
-		timeout: cmp.Or(config.Timeout, defaultTimeout),
-		tokens:  tokens,
-		transport: &http.Transport{
-			Proxy:               proxy,
-			DialContext:         (&net.Dialer{Timeout: connectTimeout}).DialContext,
-			TLSClientConfig:     &tls.Config{RootCAs: roots},
-			TLSHandshakeTimeout: connectTimeout,
-			MaxIdleConnsPerHost: 100,
-			IdleConnTimeout:     30 * time.Second,
-		},
+		service:   config.Service,
+		nodes:     nodes,
+		timeout:   cmp.Or(config.Timeout, defaultTimeout),
+		tokens:    tokens,
+		transport: transport,
+		isWrapped: config.WrapTransport != nil,
 	}, nil
 }
 

@@ -148,7 +148,7 @@ func (c *consumer) track(message rawMessage) (held *lease, isNew bool) {
 
 	held, isRunning := c.running[message.ID]
 	if !isRunning {
-		held = &lease{messageID: message.ID}
+		held = &lease{messageID: message.ID, sagaWaits: make(chan struct{})}
 		c.running[message.ID] = held
 	}
 

@@ -25,6 +25,24 @@ func decodeJSON(data []byte, value any) error {
 	return decoder.Decode(value)
 }
 
+// nestingDepth counts the levels of arrays and objects in valid JSON.
+func nestingDepth(encoded []byte) int {
+	decoder := json.NewDecoder(bytes.NewReader(encoded))
+	decoder.UseNumber()
+
+	var depth, deepest int
+	for token, err := decoder.Token(); err == nil; token, err = decoder.Token() {
+		switch token {
+		case json.Delim('['), json.Delim('{'):
+			depth++
+		case json.Delim(']'), json.Delim('}'):
+			depth--
+		}
+		deepest = max(deepest, depth)
+	}
+	return deepest
+}
+
 // escapeKey encodes an idempotency key for its header. All SDKs do it alike, so that a key is the same in each.
 func escapeKey(key string) string {
 	var escaped strings.Builder

@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 )
 
 const (
 	codeMessageConflict = "HUB-1203"
 	codeKeyInProgress   = "HUB-1205"
+	codeBatchRefused    = "HUB-1209"
 	codeRolledBack      = "HUB-1612"
+	codeNoSaga          = "HUB-1701"
 )
 
 // ErrNotAccepted matches the error of a call that certainly had no effect.
@@ -42,6 +45,9 @@ type Problem struct {
 	// MessageStatus is the status of a message that did not allow the change.
 	MessageStatus string `json:"message_status"`
 
+	// Results has the problem of each message of a refused batch. A message without a fault has HUB-1209.
+	Results []Problem `json:"results"`
+
 	// Body is the whole response, with fields such as the votes of a transaction.
 	Body json.RawMessage `json:"-"`
 }
@@ -57,6 +63,12 @@ func (p *Problem) Error() string {
 	for _, field := range p.Errors {
 		if !strings.Contains(p.Detail, field.Detail) {
 			text += "; " + field.Pointer + ": " + field.Detail
+		}
+	}
+
+	for i, result := range p.Results {
+		if result.Code != codeBatchRefused {
+			text += fmt.Sprintf("; message %d: %s", i, result.Error())
 		}
 	}
 
@@ -79,6 +91,10 @@ func problemIn(err error) Problem {
 func isRefusal(err error) bool {
 	problem := problemIn(err)
 	return problem.Code != "" && problem.Code != codeKeyInProgress && !isTransient(problem.Status)
+}
+
+func refusesField(err error, pointer string) bool {
+	return slices.ContainsFunc(problemIn(err).Errors, func(field FieldProblem) bool { return field.Pointer == pointer })
 }
 
 func isTransient(status int) bool {

@@ -71,7 +71,7 @@ func TestACallWaitsForRetryAfter(t *testing.T) {
 
 func TestACallThatNeverConnectsIsNotAccepted(t *testing.T) {
 	client := newClient(t, Config{Timeout: 500 * time.Millisecond}, newNode(t, accept))
-	client.transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
+	client.transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) {
 		return nil, syscall.ECONNREFUSED
 	}
 

@@ -1,6 +1,7 @@
 package messagehub
 
 import (
+	"cmp"
 	"net/http"
 	"strings"
 	"time"
@@ -11,34 +12,61 @@ const (
 	maxRetryDelay  = 12 * time.Hour
 )
 
-// Reject returns the error with which a handler makes its message a dead letter, or says no in a saga. The sender
-// can read the reason.
-func Reject(reason string) error {
-	return &failure{kind: kindRejected, reason: reason}
+// A RejectError makes a handler's message a dead letter, or says no in a saga.
+type RejectError struct {
+	Reason string
 }
 
-// Retry returns the error with which a handler asks for its message again after the service's backoff. Unlike other
-// errors, it is not logged, and does not count against the circuit breaker. The sender can read the reason.
+func (e *RejectError) Error() string { return e.Reason }
+
+// Reject returns a [*RejectError]. The sender can read the reason.
+func Reject(reason string) error {
+	return &RejectError{Reason: reason}
+}
+
+// A RetryError asks for a handler's message again. Unlike other errors, it is not logged, and does not count
+// against the circuit breaker.
+type RetryError struct {
+	Reason   string
+	Delay    time.Duration // rounded up to seconds, and cut to twelve hours
+	OnlyThis bool          // other messages go on during the delay
+	Snooze   bool          // the delay uses no retry, and other messages go on
+
+	hasDelay bool // tells RetryAfter(0) from the service's backoff
+}
+
+func (e *RetryError) Error() string { return e.Reason }
+
+// Retry returns a [*RetryError] that waits for the service's backoff. The sender can read the reason.
 func Retry(reason string) error {
-	return &failure{kind: kindRetry, reason: reason}
+	return &RetryError{Reason: reason}
 }
 
 // RetryAfter is like [Retry], with a delay of up to twelve hours. With push, the whole instance pauses.
 func RetryAfter(delay time.Duration, reason string) error {
-	return delayed(delay, reason)
+	return &RetryError{Reason: reason, Delay: delay, hasDelay: true}
 }
 
 // RetryOnlyThisAfter is like [RetryAfter], but other messages go on, as they always do with pull.
 func RetryOnlyThisAfter(delay time.Duration, reason string) error {
-	failed := delayed(delay, reason)
-	failed.onlyThis = true
-	return failed
+	return &RetryError{Reason: reason, Delay: delay, OnlyThis: true, hasDelay: true}
 }
 
-func delayed(delay time.Duration, reason string) *failure {
-	rounded := seconds(min(max(delay, 0), maxRetryDelay))
-	return &failure{kind: kindRetry, reason: reason, delaySeconds: &rounded}
+// Snooze is like [RetryOnlyThisAfter], but uses no retry. The delay is at least a second.
+func Snooze(delay time.Duration, reason string) error {
+	return &RetryError{Reason: reason, Delay: delay, OnlyThis: true, Snooze: true, hasDelay: true}
 }
+
+// An UnreadableError says that this release has no handler for a message, or cannot read its content. The hub
+// keeps the message for another release, and a saga does not take it for a rejection. A handler can return
+// one, such as for a missing field.
+type UnreadableError struct {
+	Reason string
+
+	part string // "type", or by default "content"
+}
+
+func (e *UnreadableError) Error() string { return e.Reason }
 
 type failureKind int
 
@@ -54,12 +82,11 @@ type failure struct {
 	reason       string
 	delaySeconds *int   // nil leaves the delay to the service's backoff
 	onlyThis     bool   // the instance takes other messages during the delay
+	snooze       bool   // the delay uses no retry
 	unreadable   string // "type" or "content", if this release cannot read that
 }
 
-func (f *failure) Error() string { return f.reason }
-
-// storableReason is what the hub takes in a nack.
+// storableReason is what the hub takes in a nack, and PostgreSQL in a text.
 func (f *failure) storableReason() string {
 	chars := []rune(strings.ReplaceAll(f.reason, "\x00", ""))
 	return string(chars[:min(len(chars), maxReasonChars)])
@@ -72,12 +99,18 @@ func (f *failure) header() http.Header {
 	return http.Header{"Hub-Unreadable": {f.unreadable}}
 }
 
-// requestedFailure finds what a handler has asked for, or returns nil. It differs from errors.As for joined errors:
-// a rejection is final, so any other error goes first.
+// requestedFailure finds what a handler has asked for, or returns nil. It differs from errors.As for joined
+// errors: a rejection is final, so any other error goes first.
 func requestedFailure(err error) *failure {
 	switch err := err.(type) {
-	case *failure:
-		return err
+	case *RejectError:
+		return &failure{kind: kindRejected, reason: err.Reason}
+
+	case *RetryError:
+		return err.failure()
+
+	case *UnreadableError:
+		return &failure{kind: kindRetry, reason: err.Reason, unreadable: cmp.Or(err.part, "content")}
 
 	case interface{ Unwrap() error }:
 		return requestedFailure(err.Unwrap())
@@ -96,4 +129,17 @@ func requestedFailure(err error) *failure {
 		return chosen
 	}
 	return nil
+}
+
+func (e *RetryError) failure() *failure {
+	failed := &failure{kind: kindRetry, reason: e.Reason, onlyThis: e.OnlyThis || e.Snooze, snooze: e.Snooze}
+
+	delay := seconds(min(max(e.Delay, 0), maxRetryDelay))
+	if e.Snooze {
+		delay = max(delay, 1)
+	}
+	if e.hasDelay || delay > 0 {
+		failed.delaySeconds = &delay
+	}
+	return failed
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -15,6 +16,7 @@ type lease struct {
 	messageID string
 	attempt   atomic.Int64 // rises if the consumer receives the message again while its handler runs
 	loss      leaseLoss
+	sagaWaits chan struct{} // closed if the message's saga waits only for this attempt, to compensate
 }
 
 func (l *lease) path(action string) string {
@@ -25,6 +27,10 @@ func (l *lease) path(action string) string {
 func (l *lease) keep(ctx context.Context, client *Client, duration time.Duration) {
 	interval := duration / 3
 	var refusedAttempt int64
+	noteSagaCause := sync.OnceFunc(func() {
+		slog.WarnContext(ctx, "the saga is to compensate, and waits for the handler to end", "message_id", l.messageID)
+		close(l.sagaWaits)
+	})
 
 	for pause := interval; sleep(ctx, pause); {
 		if l.loss.isLost() {
@@ -34,8 +40,15 @@ func (l *lease) keep(ctx context.Context, client *Client, duration time.Duration
 		attempt := l.attempt.Load()
 		extendCtx, cancel := context.WithTimeout(ctx, 2*interval)
 		body := fields{"attempt": attempt, "seconds": seconds(duration)}
-		err := client.Call(extendCtx, http.MethodPost, l.path("extend"), body, nil)
+		var extended struct {
+			SagaCause string `json:"saga_cause"`
+		}
+		err := client.Call(extendCtx, http.MethodPost, l.path("extend"), body, &extended)
 		cancel()
+
+		if extended.SagaCause != "" {
+			noteSagaCause()
+		}
 		if err == nil || ctx.Err() != nil {
 			pause = interval
 			continue

@@ -40,8 +40,21 @@ type Envelope struct {
 type SagaStep struct {
 	ID      string                     `json:"id"` // of the saga
 	Step    string                     `json:"step"`
-	Phase   string                     `json:"phase"`   // "action" or "compensation"
-	Replies map[string]json.RawMessage `json:"replies"` // of the actions, by step
+	Phase   string                     `json:"phase"`             // "action" or "compensation"
+	Replies map[string]json.RawMessage `json:"replies"`           // of the actions, by step
+	Signals map[string]json.RawMessage `json:"signals,omitempty"` // their values, by step
+	Waits   bool                       `json:"waits,omitempty"`   // whether this step waits for a signal
+}
+
+const (
+	phaseAction       = "action"
+	phaseCompensation = "compensation"
+)
+
+// isActionDone reports whether the hub has seen the step's action succeed.
+func (s *SagaStep) isActionDone() bool {
+	_, isDone := s.Replies[s.Step]
+	return isDone
 }
 
 // A ScheduleRun is the run that has sent a message.

@@ -2,6 +2,7 @@ package messagehub
 
 import (
 	"context"
+	"slices"
 	"time"
 )
 
@@ -69,12 +70,30 @@ func newMessage(ctx context.Context, kind, recipient, messageType string, conten
 	message[kind] = recipient
 	message["message_type"] = messageType
 	message["content"] = content
-
-	// A hub before 0.5 refuses the field, even as null.
-	if tenant := inheritedFrom(ctx).tenant; tenant != "" && message["tenant"] == nil {
-		message["tenant"] = tenant
-	}
+	message.inheritTenant(ctx)
 	return message
+}
+
+func (f fields) inheritTenant(ctx context.Context) {
+	if f["tenant"] == nil {
+		f.setUnlessEmpty("tenant", inheritedFrom(ctx).tenant)
+	}
+}
+
+// setUnlessEmpty leaves a field out, because a hub that does not know it refuses it even as null.
+func (f fields) setUnlessEmpty(field, text string) {
+	if text != "" {
+		f[field] = text
+	}
+}
+
+func (f fields) hasOnly(allowed ...string) bool {
+	for field := range f {
+		if !slices.Contains(allowed, field) {
+			return false
+		}
+	}
+	return true
 }
 
 // takeKey removes the caller's idempotency key, which a call has in a header, or makes a new one.

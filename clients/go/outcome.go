@@ -11,7 +11,14 @@ import (
 	"unicode/utf8"
 )
 
-const maxReplyBytes = 64 << 10
+const (
+	maxReplyBytes     = 64 << 10
+	maxSagaReplyBytes = 4096
+
+	noReply = "null"
+	// What hub_inbox has for a reply that the hub cannot take. All SDKs read it.
+	droppedReply = `{"hub_reply_dropped":true}`
+)
 
 // An outcome is how a handler has ended, for push and pull. The zero value is a success without a reply.
 type outcome struct {
@@ -20,30 +27,43 @@ type outcome struct {
 	replyDropped bool
 }
 
-// succeeded drops a reply that cannot be sent, because a failure would repeat the work.
+// succeeded takes the reply of a handler, or the JSON that a record has of it.
 func succeeded(ctx context.Context, message Envelope, reply any) outcome {
-	encoded, err := encodeReply(reply)
-	if err != nil {
-		slog.WarnContext(ctx, "the message is done, but its reply is dropped", "message_id", message.ID, "error", err)
-		// A saga goes on without the reply.
-		return outcome{replyDropped: message.Saga == nil}
+	encoded := encodeReply(ctx, message, reply, maxReplyBytes)
+
+	if message.Saga != nil && message.Saga.Phase == phaseAction && len(encoded) > maxSagaReplyBytes {
+		slog.WarnContext(ctx, "the reply is over the 4 KiB that a saga keeps: later steps and the end message get null",
+			"message_id", message.ID)
+	}
+
+	switch string(encoded) {
+	case noReply:
+		return outcome{}
+	case droppedReply:
+		return outcome{replyDropped: true}
 	}
 	return outcome{reply: encoded}
 }
 
-func encodeReply(reply any) ([]byte, error) {
+// encodeReply drops a reply that cannot be sent, because a failure would repeat the work.
+func encodeReply(ctx context.Context, message Envelope, reply any, maxBytes int) []byte {
 	encoded, err := encodeJSON(reply)
 	switch {
 	case err != nil:
-		return nil, err
-	case len(encoded) > maxReplyBytes:
-		return nil, errors.New("it is over 64 KiB")
+	case len(encoded) > maxBytes:
+		err = errors.New("it is over 64 KiB")
 	case !utf8.Valid(encoded):
-		return nil, errors.New("it is not UTF-8")
-	case string(encoded) == "null":
-		return nil, nil
+		err = errors.New("it is not UTF-8")
+	default:
+		return encoded
 	}
-	return encoded, nil
+
+	slog.WarnContext(ctx, "the message is done, but its reply is dropped", "message_id", message.ID, "error", err)
+	if message.Saga != nil {
+		// A saga goes on without the reply.
+		return []byte(noReply)
+	}
+	return []byte(droppedReply)
 }
 
 // checkDone refuses an iterator or a channel as a reply, because its work may never run. An error in
@@ -61,6 +81,9 @@ func checkDone(reply any) error {
 
 func failedWith(ctx context.Context, message Envelope, err error, line string) outcome {
 	if requested := requestedFailure(err); requested != nil {
+		if requested.unreadable != "" {
+			return unreadable(ctx, message, requested)
+		}
 		return outcome{failure: requested}
 	}
 
@@ -74,15 +97,14 @@ func failedWith(ctx context.Context, message Envelope, err error, line string) o
 }
 
 // unreadable lets the hub decide what follows, because another release may be able to read the message.
-func unreadable(ctx context.Context, message Envelope, part, reason string) outcome {
-	slog.WarnContext(ctx, "cannot read the message", "message_id", message.ID, "type", message.Type, "reason", reason)
+func unreadable(ctx context.Context, message Envelope, failed *failure) outcome {
+	slog.WarnContext(ctx, "cannot read the message", "message_id", message.ID, "type", message.Type, "reason", failed.reason)
 
-	kind := kindRejected
-	if message.Saga != nil {
-		// A rejection would make the saga compensate, although another instance may have done the step.
-		kind = kindRetry
+	// In a saga, a rejection would start the compensation, although another instance may have done the step.
+	if message.Saga == nil {
+		failed.kind = kindRejected
 	}
-	return outcome{failure: &failure{kind: kind, reason: reason, unreadable: part}}
+	return outcome{failure: failed}
 }
 
 // describeMismatch leaves out the text of the error, which can quote the content.

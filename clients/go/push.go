@@ -110,6 +110,10 @@ func writeFailure(w http.ResponseWriter, failed *failure) error {
 			status = http.StatusLocked
 		}
 		w.Header().Set("Retry-After", strconv.Itoa(*failed.delaySeconds))
+		if failed.snooze {
+			// A hub before 0.6 knows only Retry-After.
+			w.Header().Set("Hub-Snooze", strconv.Itoa(*failed.delaySeconds))
+		}
 	case failed.kind == kindRetry:
 		status = http.StatusConflict
 	case failed.kind == kindRejected:

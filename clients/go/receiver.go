@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -20,14 +21,24 @@ type ReceiverConfig struct {
 
 	// HandlerTimeout cancels a handler's context, and fails its attempt. The default is no limit.
 	HandlerTimeout time.Duration
+
+	// Database has the records of [HandleOnce]. For any handler, it also records that a step which waits for
+	// a signal is compensated, so that [Outbox.SignalSaga] can refuse a late signal.
+	Database *Database
+
+	// Middleware runs around every handler.
+	Middleware Middleware
 }
 
 // A Receiver has the handlers of a service. Serve it as an [net/http.Handler], or pass it to [Client.Consume].
 // It answers a repeat of one of its last 10,000 messages without running the handler again.
 type Receiver struct {
-	keys    signingKeys
-	timeout time.Duration
-	inbox   inbox
+	keys       signingKeys
+	timeout    time.Duration
+	database   *Database
+	middleware Middleware
+	inbox      inbox
+	hasWarned  atomic.Bool // of a missing database
 
 	mu     sync.RWMutex
 	routes []route
@@ -39,9 +50,16 @@ type route struct {
 	handler handler
 }
 
-type handler func(context.Context, rawMessage) outcome
+type handler struct {
+	call      handlerFunc
+	line      string // where it was registered
+	isOnce    bool
+	isBuiltIn bool // it stands in for a handler that the application does not have
+}
 
-// NewReceiver returns a receiver without handlers. Add them with [Handle] and [HandleRequest].
+type handlerFunc func(context.Context, rawMessage) (reply any, err error)
+
+// NewReceiver returns a receiver without handlers. Add them with [Handle], [HandleOnce] and their like.
 func NewReceiver(config ReceiverConfig) (*Receiver, error) {
 	if config.HandlerTimeout < 0 {
 		return nil, errors.New("ReceiverConfig.HandlerTimeout must not be negative")
@@ -51,7 +69,12 @@ func NewReceiver(config ReceiverConfig) (*Receiver, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Receiver{keys: keys, timeout: config.HandlerTimeout}, nil
+	return &Receiver{
+		keys:       keys,
+		timeout:    config.HandlerTimeout,
+		database:   config.Database,
+		middleware: config.Middleware,
+	}, nil
 }
 
 // Handle registers the handler of a message type, in which * stands for any characters. The exact type wins, and
@@ -63,9 +86,10 @@ func Handle[Content any](r *Receiver, pattern string, handle func(context.Contex
 	if handle == nil {
 		panic("messagehub: nil handler")
 	}
-	r.add(pattern, typed(registrationLine(), func(ctx context.Context, message Message[Content]) (any, error) {
+	withoutReply := func(ctx context.Context, message Message[Content]) (any, error) {
 		return nil, handle(ctx, message)
-	}))
+	}
+	r.add(pattern, handler{call: typed(withoutReply), line: registrationLine()})
 }
 
 // HandleRequest is like [Handle], for a handler that has a reply: JSON of at most 64 KiB.
@@ -73,24 +97,21 @@ func HandleRequest[Content, Reply any](r *Receiver, pattern string, handle func(
 	if handle == nil {
 		panic("messagehub: nil handler")
 	}
-	r.add(pattern, typed(registrationLine(), handle))
+	r.add(pattern, handler{call: typed(handle), line: registrationLine()})
 }
 
-func typed[Content, Reply any](line string, handle func(context.Context, Message[Content]) (Reply, error)) handler {
-	return func(ctx context.Context, raw rawMessage) outcome {
+func typed[Content, Reply any](handle func(context.Context, Message[Content]) (Reply, error)) handlerFunc {
+	return func(ctx context.Context, raw rawMessage) (any, error) {
 		message := Message[Content]{Envelope: raw.Envelope}
 		if err := decodeJSON(raw.Content, &message.Content); err != nil {
-			return unreadable(ctx, raw.Envelope, "content", describeMismatch(err))
+			return nil, &UnreadableError{Reason: describeMismatch(err)}
 		}
 
 		reply, err := handle(ctx, message)
-		if err == nil {
-			err = checkDone(reply)
-		}
 		if err != nil {
-			return failedWith(ctx, raw.Envelope, err, line)
+			return nil, err
 		}
-		return succeeded(ctx, raw.Envelope, reply)
+		return reply, checkDone(reply)
 	}
 }
 
@@ -122,7 +143,7 @@ func (r *Receiver) find(messageType string) handler {
 		}
 	}
 	if messageType == testType {
-		return func(context.Context, rawMessage) outcome { return outcome{} }
+		return builtIn(nil)
 	}
 	for _, route := range r.routes {
 		if route.matcher.MatchString(messageType) {
@@ -130,9 +151,12 @@ func (r *Receiver) find(messageType string) handler {
 		}
 	}
 
-	return func(ctx context.Context, message rawMessage) outcome {
-		return unreadable(ctx, message.Envelope, "type", "no handler for the type "+messageType)
-	}
+	return builtIn(&UnreadableError{Reason: "no handler for the type " + messageType, part: "type"})
+}
+
+func builtIn(result error) handler {
+	call := func(context.Context, rawMessage) (any, error) { return nil, result }
+	return handler{call: call, line: "the middleware", isBuiltIn: true}
 }
 
 func (r *Receiver) hasHandlers() bool {

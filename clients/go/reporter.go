@@ -51,18 +51,30 @@ func (r reporter) release(ctx context.Context, lease *lease) {
 }
 
 func (r reporter) nack(ctx context.Context, lease *lease, failed *failure) error {
-	call, err := newCall(http.MethodPost, lease.path("nack"), fields{
+	body := fields{
 		"attempt":       lease.attempt.Load(),
 		"reject":        failed.kind == kindRejected,
 		"reason":        failed.storableReason(),
 		"delay_seconds": failed.delaySeconds,
-	})
-	if err != nil {
-		return err
+	}
+	post := func() error {
+		call, err := newCall(http.MethodPost, lease.path("nack"), body)
+		if err != nil {
+			return err
+		}
+		call.header = failed.header()
+		return r.client.do(ctx, call, nil)
 	}
 
-	call.header = failed.header()
-	return r.client.do(ctx, call, nil)
+	if failed.snooze {
+		body["snooze"] = true
+		if err := post(); !refusesField(err, "/snooze") {
+			return err
+		}
+		// With a hub before 0.6, the delay uses a retry.
+		delete(body, "snooze")
+	}
+	return post()
 }
 
 // ack outlasts an outage, because the work is done.

@@ -35,7 +35,7 @@ func (r *Receiver) run(ctx context.Context, message rawMessage, held *lease) (ou
 	var handled outcome
 	go func() {
 		defer close(returned)
-		guard(handlerCtx, r.find(message.Type), message, &handled)
+		r.guard(handlerCtx, message, held, &handled)
 	}()
 
 	select {
@@ -63,7 +63,7 @@ func (r *Receiver) handlerContext(ctx context.Context) (context.Context, context
 }
 
 // guard turns a panic into a failure. It writes through a pointer, because nothing returns after runtime.Goexit.
-func guard(ctx context.Context, handle handler, message rawMessage, result *outcome) {
+func (r *Receiver) guard(ctx context.Context, message rawMessage, held *lease, result *outcome) {
 	finished := false
 	defer func() {
 		if finished {
@@ -74,7 +74,7 @@ func guard(ctx context.Context, handle handler, message rawMessage, result *outc
 		*result = bug(fmt.Sprintf("the handler panicked with %T", value), panicLine())
 	}()
 
-	*result = handle(ctx, message)
+	*result = r.dispatch(ctx, message, held)
 	finished = true
 }
 

@@ -56,15 +56,24 @@ type storedMessage struct {
 }
 
 func (c *Client) store(ctx context.Context, send call) (storedMessage, error) {
-	var response json.RawMessage
-	if err := c.do(ctx, send, &response); err != nil {
+	var stored storedMessage
+	if err := c.write(ctx, send, &stored, func() bool { return stored.ID != "" }); err != nil {
 		return storedMessage{}, err
 	}
-
-	var stored storedMessage
-	if json.Unmarshal(response, &stored) != nil || stored.ID == "" {
-		cause := errors.New("the response has no message id: check that MESSAGE_HUB_URL names the hub")
-		return storedMessage{}, &UnknownOutcomeError{IdempotencyKey: send.key, Err: cause}
-	}
 	return stored, nil
+}
+
+// write takes a success for an unknown outcome unless it is the hub's, as hasID tells from the decoded
+// result.
+func (c *Client) write(ctx context.Context, call call, result any, hasID func() bool) error {
+	var response json.RawMessage
+	if err := c.do(ctx, call, &response); err != nil {
+		return err
+	}
+
+	if json.Unmarshal(response, result) != nil || !hasID() {
+		cause := errors.New("the response has no id: check that MESSAGE_HUB_URL names the hub")
+		return &UnknownOutcomeError{IdempotencyKey: call.key, Err: cause}
+	}
+	return nil
 }
