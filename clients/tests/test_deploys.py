@@ -171,6 +171,10 @@ def test_every_confirmed_payment_is_shipped_or_refunded_through_all_kills(shop: 
                 stage(shop, Customer(shop, rng))
             for visit in running:
                 visit.result()
+
+        # The shop also counts as idle while a short wait has yet to time out.
+        for customer in shop.customers:
+            customer.wait_for_end()
         shop.wait_until_idle()
 
         sagas = {customer: customer.sagas() for customer in shop.customers}
