@@ -36,6 +36,12 @@ class PostgresServer:
         until(lambda: self.wal_writer() not in (None, killed))
 
 
+def hash_password_fully(db):
+    """lib/pq and JDBC refuse a password that is hashed only once, as in the image for tests."""
+    db.execute("SET scram_iterations = 4096")
+    db.execute("ALTER ROLE test PASSWORD 'test'")
+
+
 @contextmanager
 def postgres_server(*settings):
     options = ["-d", "--rm", "--label", owner_label(), "-p", "127.0.0.1::5432"]
