@@ -1,15 +1,25 @@
 """The project that .ci/go has built from docs/go.md and programs/go."""
 
-from support import PROJECT
+from functools import cache
+
+from support import PROJECT, ROOT, USER_ENV, run
 
 GO_PROJECT = PROJECT / "go"
+# The settings of .ci/go, which has compiled the standard library with them.
+GO_ENV = USER_ENV | {
+    "GOCACHE": str(ROOT / ".ci/cache/go-build"),
+    "GOFLAGS": "-race -trimpath",
+    "GOPROXY": "off",
+    "GOTOOLCHAIN": "local",
+    "CGO_ENABLED": "1",
+    "CC": "cc",
+}
 
 
-def create_tables(server, db, url):
-    """In Go, that is left to the application's migrations."""
-    db.execute(server.run("relay", "--database", url, "--print-schema"))
-    db.execute((GO_PROJECT / "schema.sql").read_text())
+@cache
+def go_program():
+    return run("bash", ".ci/tool", "go", cwd=ROOT)
 
-    # lib/pq refuses a password that is hashed only once, as in the image for tests.
-    db.execute("SET scram_iterations = 1000")
-    db.execute("ALTER ROLE test PASSWORD 'test'")
+
+def go(folder, *arguments, **env):
+    return run(go_program(), *arguments, cwd=folder, env=GO_ENV | env)

@@ -138,6 +138,7 @@ class Shop(ExitStack):
         self.server = server
         self.folder = folder
         self.modes = modes
+        self.commands = dict(COMMANDS)
         # Its calls outlast the restart of a node.
         self.hub = self.enter_context(Hub("operator", url=server.url, token=server.token, timeout=120))
         self.provider = Provider(lambda payment: self.post("payments", "/webhook", payment))
@@ -170,7 +171,7 @@ class Shop(ExitStack):
         env = {"RELEASE": release, "MODE": mode, "POSTGRES": self._database_urls[service], "SECRET": SECRET}
         env["PROVIDER"] = self._provider_url
         worker = self.enter_context(
-            Process(COMMANDS[service], self.folder, os.environ | self.server.env | env)
+            Process(self.commands[service], self.folder, os.environ | self.server.env | env)
         )
         worker.release = release
         worker.url = worker.expect(r"running on (\S+)\s|consuming")[1]

@@ -103,6 +103,9 @@ def test_a_consumer_works_with_the_hub_of_the_last_release(variant, monkeypatch,
         with pytest.raises(ReplyError, match="was delivered"):
             hub.request(consumer.name, "not-json", None)
 
+        snoozed = ended(hub, hub.send(consumer.name, "snooze-twice", None))
+        assert (snoozed["status"], snoozed["retry_count"]) == ("delivered", 2)
+
 
 @pytest.mark.parametrize("variant", ["python:pull", "node:pull"])
 def test_a_consumer_warns_and_works_on_if_the_hub_has_no_check_backs(server, hub, nginx, variant, tmp_path):

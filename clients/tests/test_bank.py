@@ -8,7 +8,6 @@ from contextlib import ExitStack
 
 import pytest
 
-from go_project import create_tables
 from message_hub.testing import HubServer
 from support import effects, message_leader, service, until
 
@@ -29,7 +28,7 @@ def test_each_transfer_takes_effect_exactly_once(variant, database, tmp_path):
         hub = server.client("teller")
         _, node = message_leader(hub, server.folder / "data")
         if variant == "go:pull":
-            create_tables(server, db, env["POSTGRES"])
+            db.execute(server.run("relay", "--database", env["POSTGRES"], "--print-schema"))
             server.relay(env["POSTGRES"], sender="bank")
 
         def start():

@@ -14,8 +14,12 @@ from standardwebhooks import Webhook
 from message_hub import ReplyError, RolledBackError
 from support import SECRET, effects, http, pull_service, record_delivery, service, unique_name, until
 
+VARIANTS = ["python:asgi", "node:express"]
+# Go has no participants and no held messages. Its `Prune` always asks the hub, and has tests of its own.
+also_in_go = pytest.mark.parametrize("start", [*VARIANTS, "go:push"], indirect=True)
 
-@pytest.fixture(params=["python:asgi", "node:express"])
+
+@pytest.fixture(params=VARIANTS)
 def start(request, server, database, tmp_path):
     return partial(service, server, request.param, tmp_path, **database[1])
 
@@ -98,6 +102,7 @@ def test_prune_deletes_the_steps_of_a_saga_only_if_the_hub_says_that_it_has_ende
         assert sagas() == {running}
 
 
+@also_in_go
 def test_once_takes_effect_once_across_replicas_and_not_after_a_failure(server, start, db):
     def post(delivery, target):
         return http.post(f"{target.url}/messages", headers=delivery[0], content=delivery[1])
@@ -110,6 +115,7 @@ def test_once_takes_effect_once_across_replicas_and_not_after_a_failure(server, 
     assert effects(db) == ["once"]
 
 
+@also_in_go
 def test_a_saga_step_takes_effect_once_in_whatever_order_its_messages_arrive(server, start, db):
     envelope = json.loads(record_delivery(server, "step", None)[1])
 

@@ -1,12 +1,17 @@
 """The code of docs/go.md, and what the shared suite does not ask of the Go module."""
 
 import os
+import re
 import signal
+import sqlite3
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 
+import psycopg
 import pytest
 
-from go_project import GO_PROJECT, create_tables
+from go_project import GO_PROJECT
+from postgres_server import hash_password_fully
 from relays import only_postgres
 from support import SECRET, ended, http, program, pull_service, record_delivery, run, service, until
 
@@ -14,9 +19,8 @@ TRACE_ID = "4bf92f3577b34da6a3ce929d0e0e4736"
 
 
 @pytest.fixture
-def postgres_env(server, database):
+def postgres_env(database):
     db, env = database
-    create_tables(server, db, env["POSTGRES"])
     db.execute("CREATE TABLE accounts (name TEXT)")
     return env
 
@@ -28,6 +32,105 @@ def deliver(target, delivery):
 
 def test_the_calls_pass_their_tests_against_a_real_hub(server):
     assert "--- PASS" in run(GO_PROJECT / "bin/calls.test", "-test.v", env=os.environ | server.env)
+
+
+def test_once_and_the_outbox_pass_their_tests_with_real_drivers(server, postgres):
+    with psycopg.connect(postgres, autocommit=True) as db:
+        hash_password_fully(db)
+
+    env = os.environ | server.env | {"POSTGRES": postgres}
+    assert "--- PASS" in run(GO_PROJECT / "bin/database.test", "-test.v", "-test.parallel=4", env=env)
+
+
+def test_go_creates_the_tables_that_python_does(server, database, tmp_path):
+    db, env = database
+    if env:
+        columns = "table_name, column_name, data_type, is_nullable, column_default, is_identity"
+        queries = [
+            f"SELECT {columns} FROM information_schema.columns WHERE table_schema = current_schema",
+            "SELECT tablename, indexdef FROM pg_indexes WHERE schemaname = current_schema",
+        ]
+    else:
+        queries = ["SELECT tbl_name, sql FROM sqlite_schema"]
+    tables = ["hub_inbox", "hub_saga_step", "hub_outgoing"]
+
+    def created_by(variant):
+        with service(server, variant, tmp_path, **env):
+            rows = {row for query in queries for row in db.execute(query) if row[0] in tables}
+        for table in tables:
+            db.execute(f"DROP TABLE {table}")
+        return rows
+
+    assert created_by("go:push") == created_by("python:asgi")
+
+
+def test_the_payments_of_the_manual_keep_or_return_the_gold_and_the_charge(server, hub, tmp_path):
+    def gold():
+        with closing(sqlite3.connect(tmp_path / "payments.db")) as db:
+            return db.execute("SELECT gold FROM wallets").fetchone()[0]
+
+    def refunds():
+        return re.findall(r"Provider: refund (\w+), with the key refund-(\S+)", payments.output())
+
+    def webhook(saga_id, charge):
+        http.post(
+            f"http://{address}/webhook", data={"reference": saga_id, "charge": charge}
+        ).raise_for_status()
+
+    @contextmanager
+    def checkout(outcome):
+        with program("checkout", "go", tmp_path, **server.env) as process:
+            saga_id = process.expect(r"Started (\S+)\n")[1]
+            until(lambda: hub.call("GET", f"/sagas/{saga_id}")["steps"][1]["status"] == "waiting")
+            yield saga_id
+            process.expect(f"The saga is {outcome}")
+
+    with program("payments", "go", tmp_path, **server.env) as payments:
+        address = payments.expect(r"webhooks at (\S+)\n")[1]
+
+        # No relay runs yet, so the hub does not learn of this charge.
+        with checkout("compensated timeout") as unsent:
+            webhook(unsent, "ch_1")
+            hub.call("POST", f"/sagas/{unsent}/expire", {"step": "card"})
+        assert (gold(), refunds()) == (100, [("ch_1", unsent)])
+
+        server.relay(tmp_path / "payments.db", sender="payments")
+        with checkout("compensated timeout") as late:
+            hub.call("POST", f"/sagas/{late}/expire", {"step": "card"})
+        webhook(late, "ch_2")
+
+        with checkout("completed") as paid:
+            webhook(paid, "ch_3")
+        assert (gold(), refunds()) == (70, [("ch_1", unsent), ("ch_2", late)])
+
+        too_much = {"message_type": "gold.take", "content": {"customer": "ada", "gold": 71}}
+        saga_id = hub.start_saga([{"name": "gold", "target_service": "payments", "action": too_much}])
+        assert (hub.wait_for_saga(saga_id, timeout=120)["cause"], gold()) == ("rejected", 70)
+
+
+def test_the_payments_of_the_manual_return_no_gold_that_was_never_taken(server, hub, tmp_path):
+    def message(message_type):
+        return {"message_type": message_type, "content": {"customer": "ada", "gold": 30}, "max_retries": 100}
+
+    with (
+        program("payments", "go", tmp_path, **server.env) as payments,
+        closing(sqlite3.connect(tmp_path / "payments.db", timeout=30, isolation_level=None)) as db,
+    ):
+        payments.expect("webhooks at")
+        db.execute("ALTER TABLE wallets RENAME TO missing")
+        step = {"action": message("gold.take"), "compensation": message("gold.return")}
+        saga_id = hub.start_saga([{"name": "gold", "target_service": "payments", **step}])
+        payments.expect("no such table: wallets")
+
+        # The hub cannot know that the attempts did nothing, so it sends the compensation.
+        server.run("services", "pause", "payments")
+        hub.abort_saga(id=saga_id)
+        until(lambda: hub.call("GET", f"/sagas/{saga_id}")["steps"][0]["status"] == "compensating")
+        db.execute("ALTER TABLE missing RENAME TO wallets")
+        server.run("services", "resume", "payments")
+
+        assert hub.wait_for_saga(saga_id, timeout=120)["status"] == "compensated"
+        assert db.execute("SELECT gold FROM wallets").fetchall() == [(100,)]
 
 
 def test_the_greeter_of_the_manual_serves_its_sender_and_a_topic(server, hub, tmp_path):
@@ -88,36 +191,37 @@ def test_a_failed_transaction_does_not_count_as_handled(server, db, postgres_env
         assert db.execute("SELECT name FROM accounts").fetchall() == [("Ada",)]
 
 
-@only_postgres
 @pytest.mark.parametrize("variant", ["go:push", "go:pull"])
-def test_sends_inherit_the_trace_correlation_id_and_tenant(server, variant, postgres_env, tmp_path):
+def test_sends_and_sagas_inherit_the_trace_and_the_correlation_id(server, variant, tmp_path):
     sink = pull_service(server)
-    topic = f"{sink.service}.events"
-    sink.create_topic(topic)
-    sink.subscribe(topic)
-    server.relay(postgres_env["POSTGRES"])
+    sink.create_topic(f"{sink.service}.events")
+    sink.subscribe(f"{sink.service}.events")
     metadata = {"correlation_id": "order é+1%"}
     headers = {"Authorization": f"Bearer {server.token}", "traceparent": f"00-{TRACE_ID}-00f067aa0ba902b7-01"}
 
-    def receive():
-        poll = {"wait_seconds": 20, "lease_seconds": 300}
-        return sink.call("POST", f"/services/{sink.service}/receive", poll)["messages"]
+    forwarded = {}
 
-    with service(server, variant, tmp_path, **postgres_env) as target:
+    def receive():
+        poll = {"wait_seconds": 1, "lease_seconds": 300}
+        for message in sink.call("POST", f"/services/{sink.service}/receive", poll)["messages"]:
+            forwarded[message["message_type"]] = message
+            sink.call("POST", f"/messages/{message['id']}/ack", {"reply": 1})
+        return forwarded.keys() == {"send", "publish", "request", "batch", "saga", "table", "table-saga"}
+
+    with service(server, variant, tmp_path) as target:
+        server.client("tester").request(target.name, "echo", None, timeout=120)
+        server.relay(tmp_path / "service.db")
         body = {
             "target_service": target.name,
             "message_type": "forward",
-            "content": topic,
+            "content": {"target": sink.service},
             "metadata": metadata,
-            "tenant": "Zoë",
         }
         http.post(f"{server.url}/api/v1/messages", json=body, headers=headers).raise_for_status()
-        forwarded = until(receive) + until(receive)
+        until(receive)
 
-    assert {message["message_type"] for message in forwarded} == {"direct", "outgoing"}
-    for message in forwarded:
+    for message in forwarded.values():
         assert message["metadata"] == metadata
-        assert message["tenant"] == "Zoë"
         assert TRACE_ID in message["traceparent"]
 
 

@@ -100,10 +100,7 @@ def test_a_delay_for_one_message_lets_the_others_pass(hub, target):
     assert delayed["retry_count"] == 1
 
 
-def test_a_snooze_uses_no_retry_and_only_the_last_one_is_stored(request, hub, target):
-    if request.node.callspec.params["target"].startswith("go:"):
-        pytest.skip("the Go SDK has no snooze")
-
+def test_a_snooze_uses_no_retry_and_only_the_last_one_is_stored(hub, target):
     message = ended(hub, hub.send(target, "snooze-twice", None, max_retries=0))
 
     assert (message["status"], message["retry_count"]) == ("delivered", 0)
@@ -136,7 +133,7 @@ def test_a_handler_sees_its_saga_step_and_the_earlier_replies(hub, target):
         "replies": {"echo": 7, "large": None},
     }
     seen = saga["steps"][2]["reply"]["saga"]
-    # The Go SDK has neither field.
+    # Go leaves out both fields if they are empty.
     assert (seen.pop("signals", {}), seen.pop("waits", False)) == ({}, False)
     assert seen == expected
 

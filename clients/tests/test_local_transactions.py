@@ -9,8 +9,15 @@ import pytest
 
 from support import effects, ended, pull_service, service, statuses, unique_name, until
 
-pytestmark = pytest.mark.parametrize("variant", ["python:pull", "node:pull"])
+VARIANTS = ["python:pull", "node:pull"]
+# Go has no held messages, and cannot intercept the statements of a transaction.
+also_in_go = pytest.mark.parametrize("variant", [*VARIANTS, "go:pull"])
 on_postgres = pytest.mark.parametrize("database", ["postgres"], indirect=True)
+
+
+@pytest.fixture(params=VARIANTS)
+def variant(request):
+    return request.param
 
 
 @pytest.fixture
@@ -38,6 +45,7 @@ def test_a_commit_inside_once_waits_for_the_end_of_the_handler(hub, start, db):
 
 
 @on_postgres
+@also_in_go
 def test_once_does_not_repeat_a_handler_that_has_committed_unnoticed(hub, start, db):
     with start() as target:
         message = ended(hub, hub.send(target.name, "own-commit", "COMMIT; SELECT 1"))
@@ -61,6 +69,7 @@ def test_a_transaction_that_has_ended_refuses_statements_and_reports_no_commit(h
         assert effects(db) == ["after", "before"]
 
 
+@also_in_go
 def test_a_handler_that_has_timed_out_cannot_commit(hub, start, db):
     with start(TIMEOUT="1") as target:
         assert ended(hub, hub.send(target.name, "slow", None, max_retries=0))["status"] == "dead_letter"
@@ -87,6 +96,7 @@ def test_a_consumer_delivers_exactly_what_its_outboxes_have_committed(server, hu
         until(lambda: [statuses(hub, name) for name in targets.values()] == expected)
 
 
+@also_in_go
 def test_a_saga_step_runs_in_an_sql_ascii_database(server, hub, variant, postgres, tmp_path):
     name = unique_name()
     url = postgres.removesuffix("test") + name

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from go_project import go
 from support import ROOT, USER_ENV, run
 
 pytestmark = pytest.mark.skipif(os.environ.get("HUB_LONG") != "1", reason="runs only with HUB_LONG=1")
@@ -40,13 +41,5 @@ def test_the_released_typescript_sdk_works_with_this_hub(clients, env):
 
 def test_the_released_go_sdk_works_with_this_hub(server, clients):
     shutil.copytree(clients / "tests/programs/go/calls", clients / "go/calls")
-    go = run("bash", ".ci/tool", "go", cwd=ROOT)
-    # The settings of .ci/go, which has compiled the standard library with them.
-    build = {
-        "GOCACHE": str(ROOT / ".ci/cache/go-build"),
-        "GOFLAGS": "-race -trimpath",
-        "CGO_ENABLED": "1",
-        "CC": "cc",
-    }
 
-    run(go, "test", "-count=1", "./calls", cwd=clients / "go", env=USER_ENV | server.env | build)
+    go(clients / "go", "test", "-count=1", "./calls", **server.env)

@@ -9,9 +9,10 @@ from relays import proxy_to
 from support import http_server, pull_service, service, unique_name, until
 
 WAYS = ["send", "publish", "request", "batch", "saga", "transaction", "held", "table", "table-saga"]
+NOT_IN_GO = ["transaction", "held"]
 
 
-@pytest.fixture(scope="module", params=["python:asgi", "python:pull", "node:express", "node:pull"])
+@pytest.fixture(scope="module", params=["python:asgi", "python:pull", "node:express", "node:pull", "go:pull"])
 def forwarder(request, server, tmp_path_factory):
     folder = tmp_path_factory.mktemp("service")
     with service(server, request.param, folder) as process:
@@ -45,13 +46,15 @@ def recorder(server):
     [('Zoë "100%"', None, 'Zoë "100%"'), ("acme", "globex", "globex"), (None, None, None)],
     ids=["inherited", "own", "none"],
 )
-def test_each_way_to_send_passes_the_tenant_on(hub, forwarder, recorder, incoming, own, expected):
+def test_each_way_to_send_passes_the_tenant_on(request, hub, forwarder, recorder, incoming, own, expected):
     target, tenants = recorder
     content = {"target": target, "tenant": own}
     hub.request(forwarder, "forward", content, tenant=incoming, max_retries=0, timeout=120)
 
-    until(lambda: len(tenants) == len(WAYS))
-    assert tenants == dict.fromkeys(WAYS, expected)
+    is_go = request.node.callspec.params["forwarder"].startswith("go:")
+    ways = [way for way in WAYS if not (is_go and way in NOT_IN_GO)]
+    until(lambda: len(tenants) == len(ways))
+    assert tenants == dict.fromkeys(ways, expected)
 
 
 def test_a_repeat_with_another_tenant_or_none_is_still_a_repeat(hub, forwarder, target):

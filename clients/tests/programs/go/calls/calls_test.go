@@ -39,7 +39,10 @@ func echoService(t *testing.T) (*messagehub.Client, string) {
 	messagehub.Handle(receiver, "reject", func(_ context.Context, message messagehub.Message[string]) error {
 		return messagehub.Reject(message.Content)
 	})
+	return consumer(t, receiver)
+}
 
+func consumer(t *testing.T, receiver *messagehub.Receiver) (*messagehub.Client, string) {
 	hub, name := pullService(t, nil)
 	ended := make(chan error)
 	go func() { ended <- hub.Consume(t.Context(), receiver, messagehub.ConsumerConfig{}) }()

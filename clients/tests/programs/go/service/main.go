@@ -17,22 +17,26 @@ import (
 	"syscall"
 	"time"
 
-	_ "github.com/lib/pq"
+	_ "github.com/jackc/pgx/v4/stdlib"
+	_ "github.com/mattn/go-sqlite3"
 
 	"messagehub"
 )
 
 func main() {
 	hub := must(messagehub.NewClient(messagehub.Config{Service: os.Getenv("SERVICE"), Token: token}))
+	db := openDatabase()
+	database := must(messagehub.NewDatabase(context.Background(), db))
 	receiver := must(messagehub.NewReceiver(messagehub.ReceiverConfig{
 		Secrets:        strings.Fields(os.Getenv("SECRETS")),
 		HandlerTimeout: secondsIn("TIMEOUT"),
+		Database:       database,
+		Middleware:     delayAck,
 	}))
 
 	addHandlers(receiver)
-	if url := os.Getenv("POSTGRES"); url != "" {
-		addDatabaseHandlers(receiver, hub, must(sql.Open("postgres", url+"&sslmode=disable")))
-	}
+	addDatabaseHandlers(receiver)
+	addForwarders(receiver, hub, db)
 
 	if os.Args[1] == "push" {
 		listener := must(net.Listen("tcp", "127.0.0.1:0"))
@@ -46,6 +50,13 @@ func main() {
 	if err := hub.Consume(ctx, receiver, config); err != nil {
 		log.Fatal(err)
 	}
+}
+
+func openDatabase() *sql.DB {
+	if url := os.Getenv("POSTGRES"); url != "" {
+		return must(sql.Open("pgx", url))
+	}
+	return must(sql.Open("sqlite3", "service.db?_busy_timeout=30000"))
 }
 
 var announce = sync.OnceFunc(func() { fmt.Println("calling the hub") })

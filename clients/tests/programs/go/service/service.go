@@ -34,6 +34,7 @@ func addHandlers(receiver *messagehub.Receiver) {
 		return job(context.WithoutCancel(ctx), message)
 	})
 	messagehub.Handle(receiver, "postpone", postpone)
+	messagehub.Handle(receiver, "snooze-twice", snoozeTwice)
 }
 
 // A description adds the names that Python has for two fields.
@@ -71,6 +72,13 @@ func postpone(_ context.Context, message messagehub.Message[bool]) error {
 		return messagehub.RetryOnlyThisAfter(4*time.Minute, "not yet")
 	}
 	return messagehub.RetryAfter(4*time.Minute, "not yet")
+}
+
+func snoozeTwice(_ context.Context, message messagehub.Message[any]) error {
+	if message.Attempt <= 2 {
+		return messagehub.Snooze(time.Second, "not yet")
+	}
+	return nil
 }
 
 func job(ctx context.Context, message messagehub.Message[string]) error {
