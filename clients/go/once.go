@@ -15,8 +15,8 @@ const unfinished = ""
 // [ReceiverConfig.Database]. So what it does in the transaction takes effect once, through crashes and with
 // any number of replicas. It panics if the receiver has no database.
 //
-// The transaction commits if the handler returns nil, and is rolled back otherwise. The handler must do
-// neither.
+// The transaction commits if the handler returns nil, and is rolled back otherwise. The handler must not end
+// it by itself.
 //
 // In a saga, the record is that of the step. So a compensation runs only after its action, an action never
 // after its compensation, and the rejection of an action is final. If the handler of a compensation uses
@@ -110,8 +110,7 @@ func runUnlessHandled(ctx context.Context, tx *sql.Tx, message rawMessage, run t
 	return reply, nil
 }
 
-// runInSavepoint returns the handler's error as failed, once its work is undone and the transaction can go
-// on.
+// runInSavepoint returns the handler's error as failed, if the transaction can go on without its work.
 func runInSavepoint(ctx context.Context, tx *sql.Tx, message rawMessage, run txHandler) (reply any, failed, err error) {
 	failed, err = executorOf(tx).savepoint(ctx, "hub_handler", func() (err error) {
 		reply, err = run(message)
