@@ -70,7 +70,7 @@ pub(crate) fn count(stats: &Recorder, route: &str, request: &CompletedRequest<'_
     }
 
     for problem in request.problems.iter().filter(|problem| is_refusal(problem)) {
-        stats.count_refusal(sender(request, problem), problem.code(), &reason(request, problem));
+        stats.count_refusals(sender(request, problem), problem.code(), 1, &reason(request, problem));
     }
 }
 

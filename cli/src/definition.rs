@@ -1,5 +1,6 @@
 //! A file that defines one thing, such as a saga: JSON, which may have comment lines, or YAML.
 
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::arg_parsers::{self, is_comment};
@@ -8,8 +9,25 @@ use crate::{Failure, output};
 
 /// The definition in a file, or in standard input for `-`, as JSON.
 pub(crate) fn read(file: &str) -> Result<String, Failure> {
-    let Parsed { value, warnings } = parse(&arg_parsers::file_or_stdin(file)?)
+    to_json(file, &arg_parsers::file_or_stdin(file)?)
+}
+
+/// The same as a `T`. An error names the line and the field.
+pub(crate) fn read_as<T: DeserializeOwned>(file: &str) -> Result<T, Failure> {
+    let text = arg_parsers::file_or_stdin(file)?;
+    let json: Value = serde_json::from_str(&to_json(file, &text)?)
         .map_err(|error| Failure::Usage(format!("{file}: {error}")))?;
+
+    serde_path_to_error::deserialize(json).map_err(|error| {
+        let line =
+            yaml::line_of(&text, error.path()).map(|line| format!("line {line}: ")).unwrap_or_default();
+        Failure::Usage(format!("{file}: {line}{error}"))
+    })
+}
+
+fn to_json(file: &str, text: &str) -> Result<String, Failure> {
+    let Parsed { value, warnings } =
+        parse(text).map_err(|error| Failure::Usage(format!("{file}: {error}")))?;
 
     for warning in warnings {
         output::note(&format!("warning: {file}: {warning}"));

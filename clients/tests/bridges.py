@@ -3,9 +3,11 @@
 import json
 import os
 import re
+import signal
+from urllib.parse import urlsplit
 
-from relays import LISTEN, Relay, drain
-from support import unique_name, until
+from relays import LISTEN, Relay, drain, node
+from support import ROOT, unique_name, until
 
 
 class Bridge(Relay):
@@ -57,3 +59,37 @@ def receive(target, count):
 
 def receive_contents(target, count):
     return [one["content"] for one in receive(target, count)]
+
+
+def routes_of_manual(page, heading, **names):
+    """The first YAML after a heading. `names` replaces the names of its queues, services and so on."""
+    text = (ROOT / "docs" / page).read_text().partition(f"# {heading}\n")[2]
+    routes = re.search(r"```yaml\n(.*?)```", text, re.S)[1]
+    return re.sub(
+        r"(?<=: )[\w-]+$", lambda name: names.get(name[0].replace("-", "_"), name[0]), routes, flags=re.M
+    )
+
+
+def start_from_manual(broker, folder, env, page, heading, **names):
+    file = folder / f"{unique_name()}.yaml"
+    file.write_text(routes_of_manual(page, heading, **names))
+    return Bridge(broker, folder, env, f"--file={file}", "--sender=legacy")
+
+
+def finding(hub, pattern):
+    """Waits for a finding of the overview about a bridge."""
+
+    def find():
+        findings = hub.call("GET", "/overview")["findings"]
+        return [one for one in findings if re.search(pattern, one["explanation"])]
+
+    return until(find)[0]
+
+
+def kill(process):
+    process.kill()
+    assert process.wait() == -signal.SIGKILL
+
+
+def restarted(hub, folder):
+    return node(folder, port=urlsplit(hub.env["MESSAGE_HUB_URL"]).port)

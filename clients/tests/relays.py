@@ -85,7 +85,7 @@ def node(folder, *settings, port=0):
         until(endpoints.exists)
         url = json.loads(endpoints.read_text())["rest_url"].rstrip("/")
         until(lambda: http.get(f"{url}/readyz").is_success)
-        process.env = {"MESSAGE_HUB_URL": url}
+        process.url, process.env = url, {"MESSAGE_HUB_URL": url}
         process.client = lambda name: Hub(name, url=url, token="")
         yield process
 

@@ -1,17 +1,30 @@
 """`message-hub bridge` with a real RabbitMQ. One file, so that one worker starts one broker."""
 
+import base64
+import gzip
 import json
 import re
 import shlex
 import signal
+import socket
 import time
 from collections import defaultdict
 from contextlib import ExitStack
 from functools import partial
-from urllib.parse import urlsplit
 
 import pytest
-from bridges import Bridge, from_hub, receive, receive_contents, start_bridge, to_hub
+from bridges import (
+    Bridge,
+    finding,
+    from_hub,
+    kill,
+    receive,
+    receive_contents,
+    restarted,
+    start_bridge,
+    start_from_manual,
+    to_hub,
+)
 from rabbitmq_server import corrupting_proxy, rabbitmq_server
 
 from relays import IS_LONG, contents, drain, node, proxy_to, rows_in
@@ -44,15 +57,6 @@ def queue(broker):
 
 def authorization(server):
     return {"Authorization": f"Bearer {server.token}"}
-
-
-def kill(process):
-    process.kill()
-    assert process.wait() == -signal.SIGKILL
-
-
-def restarted(hub, folder):
-    return node(folder, port=urlsplit(hub.env["MESSAGE_HUB_URL"]).port)
 
 
 # --- What carries over ---
@@ -165,6 +169,126 @@ def test_the_example_of_the_manual_works_and_the_hub_shows_its_bridge(
     until(lambda: shown()["status"] == "stopped")
 
 
+def test_a_repeat_with_another_tracing_header_arrives_once(server, broker, start, queue, target):
+    for span in "ab":
+        broker.publish(queue, "1", message_id="1", headers={"sentry-trace": span, "key": "k"})
+
+    with start(server.env, to_hub(queue, target, **KEYED)) as bridge:
+        until(lambda: bridge.count("forwarded") + bridge.count("refused") == 2)
+        assert bridge.count("refused") == 0
+    assert contents(target) == [1]
+
+
+def test_text_and_bytes_cross_the_hub_unchanged_on_routes_with_a_content_type(
+    server, broker, start, queue, target
+):
+    sink, typed = broker.queue(), {"content_type": "application/json"}
+    bodies = {
+        "text/plain": b"12345",
+        "application/x-protobuf": b"\x08\x96\x01",
+        "application/json": EXACT_JSON,
+    }
+    for content_type, body in bodies.items():
+        broker.publish(queue, gzip.compress(body), content_type=content_type, content_encoding="gzip")
+
+    with start(server.env, to_hub(queue, target, **typed), from_hub(target, "", routing_key=sink, **typed)):
+        assert {properties.content_type: body for _, properties, body in broker.take(sink, 3)} == bodies
+
+    stored = target.call("GET", f"/messages?target_service={target.service}")["items"]
+    stored = {one["metadata"]["content_type"]: one["content"] for one in stored}
+    assert stored["text/plain"] == "12345"
+    assert base64.b64decode(stored["application/x-protobuf"]) == bodies["application/x-protobuf"]
+
+
+def test_a_mapped_routing_key_is_the_one_from_before_a_retry_queue(server, broker, start, queue, target):
+    retry = {"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}
+    broker.publish("order.placed", "1", exchange=broker.exchange(broker.queue(arguments=retry)))
+
+    with start(server.env, to_hub(queue, target, map={"type": {"property": "routing_key"}})):
+        assert [one["message_type"] for one in receive(target, 1)] == ["order.placed"]
+
+
+def test_a_route_without_options_reports_the_reply_to_and_the_due_time_that_it_drops(
+    server, hub, broker, start, queue, target
+):
+    broker.publish(queue, "1", reply_to="caller", headers={"eta": "2040-01-01T00:00:00+00:00"})
+
+    with start(server.env, to_hub(queue, target), sender=unique_name()) as bridge:
+        assert receive_contents(target, 1) == [1]
+        bridge.expect("has a reply_to.*`reply`")
+        assert bridge.counts("dropped_fields") == [1, 1]
+        assert finding(hub, f"{queue}.*`map.deliver_at`")["code"] == "HUB-1214"
+
+
+def test_a_route_that_cannot_work_is_refused_with_its_line(server, broker, tmp_path):
+    (tmp_path / "routes.yaml").write_text(
+        "to_hub:\n  - queue: q\n    topic: t\n    map:\n      id: {pointer: id}\n"
+    )
+
+    with Bridge(broker, tmp_path, server.env, "--file=routes.yaml") as bridge:
+        assert bridge.wait(60) == 2
+        assert "line 5: to_hub[0].map.id.pointer" in bridge.output()
+
+
+def test_the_bridge_connects_to_the_next_node_of_its_list(server, broker, start, queue, target):
+    broker.publish(queue, "1")
+
+    # A socket that does not listen refuses connections.
+    with socket.socket() as down:
+        down.bind(("127.0.0.1", 0))
+        urls = f"amqp://127.0.0.1:{down.getsockname()[1]}, {broker.url}"
+        with start(server.env | {"MESSAGE_HUB_BRIDGE_BROKER": urls}, to_hub(queue, target)):
+            assert receive_contents(target, 1) == [1]
+
+
+# --- Halfway through a move ---
+
+
+def test_an_unbound_type_blocks_its_key_until_the_route_skips_it(server, hub, broker, start, queue, target):
+    exchange = broker.exchange(queue, "order.paid")
+    for message_type in ["order.viewed", "order.paid"]:
+        hub.send(target.service, message_type, 1, ordering_key="k")
+
+    with start(server.env, from_hub(target, exchange), sender=unique_name()) as bridge:
+        finding(hub, f"{exchange}.*no queue for the type order.viewed.*`skip_types`")
+        assert broker.state(queue).message_count == 0
+        bridge.stop()
+
+    with start(server.env, from_hub(target, exchange, skip_types=["*.viewed"])) as bridge:
+        assert [method.routing_key for method, _, _ in broker.take(queue)] == ["order.paid"]
+        assert bridge.count("skipped") == 1
+
+
+def test_with_one_exchange_bridged_both_ways_each_side_gets_each_event_once(
+    server, hub, broker, queue, target, tmp_path
+):
+    events, to_the_hub, legacy = unique_name(), broker.queue(), pull_service(server)
+    broker.exchange(to_the_hub, name=broker.exchange(queue, name=events))
+    hub.create_topic(events)
+    target.subscribe(events)
+    legacy.subscribe(events)
+    names = {"events": events, "to_hub": to_the_hub, "legacy": legacy.service}
+
+    heading = "Bridge one exchange both ways"
+    with start_from_manual(broker, tmp_path, server.env, "bridge.md", heading, **names) as bridge:
+        broker.publish("t", "1", exchange=events, message_id="1")
+        hub.publish(events, "t", 2)
+        on_broker = {body: properties for _, properties, body in broker.take(queue, 2)}
+        on_hub = {one["content"]: one for one in receive(target, 2)}
+
+        # Each side causes a new event, and copies what came with the other side's.
+        broker.publish("t", "3", exchange=events, message_id="3", headers=on_broker[b"2"].headers)
+        hub.publish(events, "t", 4, metadata=on_hub[1]["metadata"])
+        assert sorted(body for _, _, body in broker.take(queue, 2)) == [b"3", b"4"]
+        assert sorted(receive_contents(target, 2)) == [3, 4]
+
+        until(lambda: bridge.counts("skipped") == [2, 2])
+        assert (bridge.count("forwarded"), bridge.count("refused")) == (4, 0)
+
+    assert contents(target) == []
+    assert [broker.state(name).message_count for name in [queue, f"{to_the_hub}.errors"]] == [0, 0]
+
+
 # --- Refusals ---
 
 
@@ -199,6 +323,18 @@ def test_a_refused_message_goes_to_the_error_queue_and_does_not_block_its_key(
     assert (copied_body, copy.message_id, copy.headers["key"]) == (body, properties["message_id"], "a")
     assert copy.expiration is None
     assert broker.state(queue).message_count == 0
+
+
+def test_a_message_without_a_mapped_field_goes_to_the_error_queue_and_shows_in_the_overview(
+    server, hub, broker, start, queue, target
+):
+    broker.publish(queue, "{}")
+
+    with start(server.env, to_hub(queue, target, map={"id": {"pointer": "/id"}}), sender=unique_name()):
+        finding(hub, f"could not carry a message once.*{queue}.errors: /id of the body is missing")
+
+    [(_, copy, _)] = broker.take(f"{queue}.errors")
+    assert copy.headers["hub-error"] == "/id of the body is missing"
 
 
 def test_a_message_that_would_loop_goes_to_the_error_queue(server, hub, broker, start, queue, target):
@@ -402,6 +538,18 @@ def test_a_route_that_skips_the_check_stops_at_the_first_message_of_a_stream(ser
         assert not bridge.is_ready()
 
 
+@both_kinds
+@pytest.mark.parametrize("skips_check", [False, True])
+def test_a_message_that_was_moved_out_of_a_stream_is_carried(
+    server, broker, start, target, kind, skips_check
+):
+    queue = broker.queue(kind)
+    broker.publish(queue, "1", headers={"x-stream-offset": 7})
+
+    with start(server.env, to_hub(queue, target, skip_queue_check=skips_check)):
+        assert receive_contents(target, 1) == [1]
+
+
 def test_a_malformed_message_stops_its_route_before_the_delivery_limit_drops_it(
     server, broker, start, target
 ):
@@ -480,6 +628,25 @@ def test_a_full_backlog_uses_up_no_delivery_limit(broker, start, strict_queue, t
         with start(hub.env, to_hub(strict_queue, target, **KEYED)) as bridge:
             bridge.expect("HUB-1206")
             assert receive_contents(target, 15) == list(range(15))
+
+
+def test_raising_the_prefetch_uses_up_no_delivery_limit(server, broker, start, strict_queue, target):
+    broker.publish(strict_queue, *map(str, range(300)), headers={"key": "a"})
+
+    with start(server.env, to_hub(strict_queue, target, **KEYED)):
+        until(lambda: target.call("GET", f"/services/{target.service}/backlog")["accepted_total"] == 300)
+
+
+def test_a_route_holds_few_large_messages_while_the_hub_is_full(broker, start, queue, tmp_path):
+    broker.publish(queue, *["x" * 900_000] * 60)
+
+    with (
+        node(tmp_path, "messages.backlog_limit=10") as hub,
+        start(hub.env, to_hub(queue, pull_service(hub))) as bridge,
+    ):
+        bridge.expect("HUB-1206")
+        time.sleep(RETRY_SECONDS)
+        assert broker.state(queue).message_count >= 15
 
 
 def test_a_hub_that_is_down_uses_up_no_delivery_limit(broker, start, strict_queue, tmp_path):

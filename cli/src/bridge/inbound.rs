@@ -4,29 +4,35 @@
 //! A quorum queue drops a message that was requeued too often. So the route consumes only once the hub
 //! responds, and holds its messages for as long as the hub or the error queue does not take them. It forwards
 //! them even if the channel closes meanwhile, because the queue may have dropped them then. Before the route
-//! stops or raises its prefetch, it cancels its consumer and forwards what has arrived.
+//! stops or changes its prefetch, it cancels its consumer and forwards what has arrived.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use hub_core::error::code;
+use hub_core::id::MessageId;
 use hub_storage::rabbitmq::bridge::{Consumer, Delivery, Publication, QueueVerdict, Session};
 use message_hub_client::{Call, Error, MessageInput, Problem, source};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
+use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
 use super::convert::{self, BatchItem};
+use super::prefetch::{MAX_PREFETCH, Prefetch};
+use super::replies::AcceptedRequest;
 use super::routes::InboundRoute;
 use super::supervisor::{RouteError, Supervisor};
 use crate::batch_policy::{
     BATCH_PATH, BatchResponse, MAX_BATCH_BYTES, atomic_results, is_batch_refusal, is_key_reused,
-    may_accept_smaller, parse_results,
+    may_accept_smaller,
 };
 use crate::{Failure, output};
 
-/// Two batches, so that one arrives while the other is sent.
-const PREFETCH: u16 = 1_000;
-const BATCH_SIZE: usize = PREFETCH as usize / 2;
+const BATCH_SIZE: usize = MAX_PREFETCH as usize / 2;
+/// How long a busy route waits for the rest of its prefetch, before it raises that.
+const FILL_WAIT: Duration = Duration::from_millis(50);
 /// How often a standby asks for the lock. The broker logs each refusal.
 const LOCK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often an idle route checks the hub and its token.
@@ -36,9 +42,16 @@ const MIN_STABLE_TIME: Duration = Duration::from_secs(5);
 const CONFIRM_WARNING_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) struct Inbound<'a> {
-    pub(super) route: InboundRoute,
-    pub(super) supervisor: Supervisor<'a>,
+    route: InboundRoute,
+    supervisor: Supervisor<'a>,
+    /// Where the messages go whose callers wait for a reply.
+    requests: Option<Sender<AcceptedRequest>>,
+    /// Whether the queue of the current connection is known to be no stream.
+    is_no_stream: Cell<bool>,
 }
+
+/// The hub's id of a message, or why it has not accepted it.
+type Outcome = Result<MessageId, Box<Problem>>;
 
 /// A message that the hub does not have yet.
 struct Pending {
@@ -46,49 +59,70 @@ struct Pending {
     item: BatchItem,
 }
 
-impl Inbound<'_> {
-    pub(super) async fn run(&self) -> Result<(), Failure> {
-        let stop = &self.supervisor.bridge.stop;
-        let mut prefetch = PREFETCH;
+impl<'a> Inbound<'a> {
+    pub(super) const fn new(
+        supervisor: Supervisor<'a>,
+        route: InboundRoute,
+        requests: Option<Sender<AcceptedRequest>>,
+    ) -> Self {
+        Self { route, supervisor, requests, is_no_stream: Cell::new(false) }
+    }
 
+    pub(super) async fn run(self) -> Result<(), Failure> {
+        let mut prefetch = Prefetch::new();
         let work = async |session: &Session| {
             self.prepare(session).await?;
-            if stop.is_cancelled() {
-                return Err(RouteError::Stopped);
+            loop {
+                self.run_consumer(session, &mut prefetch).await?;
             }
-
-            let consumer = session.consume(&self.route.queue, prefetch).await?;
-            let started = source::instant();
-
-            // A stop cancels at once, rather than after the current batch. Its ack would start new
-            // deliveries, and the queue requeues those that are in flight at the cancel.
-            let cancel = consumer.cancel();
-            let result = tokio::select! {
-                result = self.consume(session, consumer, prefetch) => result,
-                Err(error) = stop.cancelled().then(|()| cancel) => Err(error.into()),
-            };
-
-            if prefetch == 1 && matches!(&result, Err(RouteError::Broker(error)) if error.is_unreadable()) {
-                return Err(RouteError::Unreadable);
-            }
-
-            // One message may break the connection again, or the broker's consumer timeout may close the
-            // channel again. The others must not be requeued each time.
-            let may_recur = source::instant() < started + MIN_STABLE_TIME || session.is_open();
-            prefetch = if result.is_err() && may_recur { 1 } else { PREFETCH };
-            result
         };
         self.supervisor.keep_connected(work).await
     }
 
+    /// Returns `Ok` once the prefetch has changed.
+    async fn run_consumer(&self, session: &Session, prefetch: &mut Prefetch) -> Result<(), RouteError> {
+        let stop = &self.supervisor.bridge.stop;
+        if stop.is_cancelled() {
+            return Err(RouteError::Stopped);
+        }
+
+        let consumer = session.consume(&self.route.queue, prefetch.count()).await?;
+        let started = source::instant();
+
+        // A stop cancels at once, rather than after the current batch. Its ack would start new deliveries,
+        // and the queue requeues those that are in flight at the cancel.
+        let cancel = consumer.cancel();
+        let result = tokio::select! {
+            result = self.consume(session, consumer, prefetch) => result,
+            Err(error) = stop.cancelled().then(|()| cancel) => Err(error.into()),
+        };
+
+        // One message may break the connection again, or the broker's consumer timeout may close the channel
+        // again. The others must not be requeued each time.
+        let may_recur = source::instant() < started + MIN_STABLE_TIME || session.is_open();
+        match &result {
+            Err(RouteError::Broker(error)) if prefetch.is_probing() && error.is_unreadable() => {
+                return Err(RouteError::Unreadable);
+            }
+            Err(_) if may_recur => prefetch.start_probing(),
+            Ok(()) if !prefetch.is_probing() => prefetch.adjust(),
+            _ => prefetch.reset(),
+        }
+        result
+    }
+
     /// Returns once this bridge may consume.
     async fn prepare(&self, session: &Session) -> Result<(), RouteError> {
-        let InboundRoute { queue, error_queue, ordering_key_header, .. } = &self.route;
+        let InboundRoute { queue, error_queue, .. } = &self.route;
+        self.is_no_stream.set(!self.route.skip_queue_check);
         session.consumer_count(queue).await?;
         session.ensure_queue(error_queue).await?;
         self.wait_for_hub().await?;
+        if self.requests.is_some() {
+            self.supervisor.wait_for_read_scope().await?;
+        }
         self.check_queue(session).await?;
-        if ordering_key_header.is_none() {
+        if !self.route.is_ordered() {
             return Ok(());
         }
 
@@ -167,14 +201,15 @@ impl Inbound<'_> {
         }
     }
 
-    /// Returns `Ok` once a reduced prefetch is no longer needed.
+    /// Returns `Ok` once it has cancelled the consumer for another prefetch, and has forwarded what arrived.
     async fn consume(
         &self,
         session: &Session,
         mut consumer: Consumer,
-        prefetch: u16,
+        prefetch: &mut Prefetch,
     ) -> Result<(), RouteError> {
         self.supervisor.record_success();
+        let mut is_cancelled = false;
 
         loop {
             let Ok(batch) = timeout(IDLE_PROBE_INTERVAL, consumer.next_batch(BATCH_SIZE)).await else {
@@ -188,60 +223,90 @@ impl Inbound<'_> {
                 continue;
             };
 
-            let batch = match batch? {
+            let mut batch = match batch? {
                 Some(batch) => batch,
                 None if self.supervisor.bridge.stop.is_cancelled() => return Err(RouteError::Stopped),
+                None if is_cancelled && consumer.is_open() => return Ok(()),
                 None => return Err(RouteError::Closed),
             };
-            if batch.iter().any(Delivery::is_from_stream) {
-                return Err(RouteError::Stream);
-            }
-            if self.route.ordering_key_header.is_some()
-                && consumer.is_open()
-                && consumer.consumer_count().await? > 1
-            {
-                return Err(RouteError::OtherConsumer);
-            }
+            self.check_consumer(&consumer, &batch).await?;
 
             // Cancels before the ack, which would bring another message.
-            let is_last = prefetch < PREFETCH && !batch.iter().all(Delivery::is_redelivered);
-            if is_last {
+            for delivery in &batch {
+                prefetch.record_size(delivery.size());
+            }
+            if !is_cancelled && needs_other_prefetch(&mut consumer, &mut batch, prefetch).await {
                 consumer.cancel().await?;
+                is_cancelled = true;
             }
 
-            let pending = self.convert(session, &consumer, batch).await?;
-            self.forward(session, &consumer, pending).await?;
-            self.supervisor.record_success();
-            if is_last && consumer.is_open() {
-                return Ok(());
+            let mut batch = batch.into_iter();
+            while batch.len() > 0 {
+                let pending = self.convert(session, &consumer, &mut batch).await?;
+                self.forward(session, &consumer, pending).await?;
             }
+            self.supervisor.record_success();
         }
     }
 
-    /// Moves the messages that cannot be converted to the error queue, and returns the others.
+    /// Fails if the route would miss or reorder messages.
+    async fn check_consumer(&self, consumer: &Consumer, batch: &[Delivery]) -> Result<(), RouteError> {
+        if !self.is_no_stream.get() && batch.iter().any(Delivery::has_stream_offset) {
+            if self.supervisor.bridge.broker.is_stream(&self.route.queue).await? {
+                return Err(RouteError::Stream);
+            }
+            self.is_no_stream.set(true);
+        }
+
+        if self.route.is_ordered() && consumer.is_open() && consumer.consumer_count().await? > 1 {
+            return Err(RouteError::OtherConsumer);
+        }
+        Ok(())
+    }
+
+    /// Takes about one request's bytes from the batch, because a body may grow a thousandfold when it is
+    /// decompressed. Acks the messages that the hub does not need, moves those that cannot be converted to
+    /// the error queue, and returns the others.
     async fn convert(
         &self,
         session: &Session,
         consumer: &Consumer,
-        batch: Vec<Delivery>,
+        batch: &mut impl Iterator<Item = Delivery>,
     ) -> Result<Vec<Pending>, RouteError> {
         let (mut pending, mut refused) = (Vec::new(), Vec::new());
-        for delivery in batch {
+        let mut bytes = 0;
+
+        while bytes < MAX_BATCH_BYTES
+            && let Some(delivery) = batch.next()
+        {
             match convert::to_hub(&delivery.message(), &self.route, self.supervisor.bridge.sender.as_ref()) {
-                Ok(mut item) => {
+                Ok(Some(mut item)) if !item.has_expired(super::now()) => {
                     // A random key at least keeps this bridge's own retries from doubling the message.
                     if item.context.idempotency_key.is_none() {
                         self.supervisor.monitor.record_missing_id();
                         item.context.idempotency_key = Some(source::request_key().map_err(Error::from)?);
                     }
+                    for field in &item.dropped {
+                        self.supervisor.monitor.record_dropped(*field);
+                    }
+                    bytes += item.message.len();
                     pending.push(Pending { delivery, item });
                 }
-                Err(reason) => refused.push((delivery, reason)),
+                Ok(_) => self.skip(consumer, &delivery).await?,
+                Err(error) => {
+                    bytes += delivery.size();
+                    refused.push((delivery, error.to_string()));
+                }
             }
         }
 
         self.refuse(session, consumer, &refused).await?;
         Ok(pending)
+    }
+
+    async fn skip(&self, consumer: &Consumer, delivery: &Delivery) -> Result<(), RouteError> {
+        self.supervisor.monitor.skipped.inc();
+        Ok(consumer.ack(delivery).await?)
     }
 
     /// Returns once all are acked. Each request has the first of them, and the hub takes a batch with an
@@ -282,8 +347,7 @@ impl Inbound<'_> {
         Ok(())
     }
 
-    /// Returns the problem of each message that has one.
-    async fn send(&self, part: &[Pending]) -> Result<Vec<Option<Problem>>, RouteError> {
+    async fn send(&self, part: &[Pending]) -> Result<Vec<Outcome>, RouteError> {
         let (messages, contexts): (Vec<_>, Vec<_>) =
             part.iter().map(|one| (one.item.message.as_str(), &one.item.context)).unzip();
         let body = format!(r#"{{"messages":[{}],"contexts":{}}}"#, messages.join(","), json!(contexts));
@@ -293,10 +357,12 @@ impl Inbound<'_> {
             Err(Error::Refused(problem)) if let Some(results) = atomic_results(&problem, part.len()) => {
                 results
             }
-            Err(Error::Refused(problem)) if part.len() == 1 => return Ok(vec![Some(*problem)]),
+            Err(Error::Refused(problem)) if part.len() == 1 => return Ok(vec![Err(problem)]),
             Err(error) => return Err(error.into()),
         };
-        parse_results(results, part.len()).ok_or(RouteError::Mismatch)
+
+        let outcomes: Option<Vec<_>> = results.into_iter().map(parse_outcome).collect();
+        outcomes.filter(|outcomes| outcomes.len() == part.len()).ok_or(RouteError::Mismatch)
     }
 
     /// Acks the messages that have ended, and removes them from `part`. Returns why others have not.
@@ -305,32 +371,57 @@ impl Inbound<'_> {
         session: &Session,
         consumer: &Consumer,
         part: &mut Vec<Pending>,
-        results: Vec<Option<Problem>>,
+        outcomes: Vec<Outcome>,
     ) -> Result<Option<RouteError>, RouteError> {
-        let accepted = results.iter().filter(|problem| problem.is_none()).count();
-        self.supervisor.monitor.forwarded.inc_by(accepted as u64);
-        if let Some(last) = part.last().filter(|_| accepted == part.len()) {
+        let accepts_all = outcomes.iter().all(Result::is_ok);
+        if let Some(last) = part.last().filter(|_| accepts_all) {
             consumer.ack_up_to(&last.delivery).await?;
-            part.clear();
-            return Ok(None);
         }
 
         let mut failure = None;
         let mut refused = Vec::new();
-        for (one, problem) in std::mem::take(part).into_iter().zip(results) {
-            match problem {
-                None => consumer.ack(&one.delivery).await?,
-                Some(problem) if is_batch_refusal(&problem) => part.push(one),
-                Some(problem) if is_final(&problem) => refused.push((one.delivery, reason(&problem))),
-                Some(problem) => {
-                    failure = Some(problem.into());
+        for (one, outcome) in std::mem::take(part).into_iter().zip(outcomes) {
+            let outcome = match outcome {
+                Err(problem) if is_key_reused(&problem) => self.find_repeated(&one.item, problem).await,
+                outcome => outcome,
+            };
+            match outcome {
+                Ok(id) => {
+                    if !accepts_all {
+                        consumer.ack(&one.delivery).await?;
+                    }
+                    self.supervisor.monitor.forwarded.inc();
+                    if let Some((requests, caller)) = self.requests.as_ref().zip(one.item.caller) {
+                        // Only a stop ends the replies before the route.
+                        drop(requests.send(AcceptedRequest { id, caller }).await);
+                    }
+                }
+                Err(problem) if is_batch_refusal(&problem) => part.push(one),
+                Err(problem) if !is_final(&problem) => {
+                    failure = Some((*problem).into());
                     part.push(one);
                 }
+                // It has expired while it waited for the hub.
+                Err(_) if one.item.has_expired(super::now()) => self.skip(consumer, &one.delivery).await?,
+                Err(problem) => refused.push((one.delivery, reason(&problem))),
             }
         }
 
         self.refuse(session, consumer, &refused).await?;
         Ok(failure)
+    }
+
+    /// The hub also compares the metadata, but a publisher's retry often has other headers. If the first
+    /// message cannot be read, the refusal stands, and the error queue keeps this one.
+    async fn find_repeated(&self, item: &BatchItem, problem: Box<Problem>) -> Outcome {
+        let Some(id) = problem.message_id.as_ref().and_then(|id| id.parse().ok()).map(MessageId) else {
+            return Err(problem);
+        };
+
+        match self.supervisor.bridge.read_message(id, Duration::ZERO).await {
+            Ok(Some(first)) if item.repeats(&first) => Ok(id),
+            _ => Err(problem),
+        }
     }
 
     /// Moves messages to the error queue, each with its reason.
@@ -391,6 +482,33 @@ impl Inbound<'_> {
             .map(|(copy, _)| copy)
             .collect();
         results.into_iter().collect::<Result<_, _>>().map_err(RouteError::ErrorQueue)
+    }
+}
+
+/// Whether to cancel the consumer now, for one with another prefetch. May add messages to the batch.
+async fn needs_other_prefetch(
+    consumer: &mut Consumer,
+    batch: &mut Vec<Delivery>,
+    prefetch: &Prefetch,
+) -> bool {
+    if prefetch.is_probing() {
+        return !batch.iter().all(Delivery::is_redelivered);
+    }
+
+    // While the route holds its whole prefetch, no message is in flight that the cancel would requeue. It
+    // cannot wait for that if the messages are too large.
+    let count = usize::from(prefetch.count());
+    if prefetch.is_too_low() && 2 * batch.len() >= count {
+        consumer.fill(batch, count, FILL_WAIT).await;
+        return batch.len() == count;
+    }
+    prefetch.is_too_high()
+}
+
+fn parse_outcome(result: Value) -> Option<Outcome> {
+    match result.get("id") {
+        Some(id) => MessageId::deserialize(id).ok().map(Ok),
+        None => serde_json::from_value(result).ok().map(Err),
     }
 }
 

@@ -3,44 +3,56 @@
 
 mod convert;
 mod inbound;
+mod leases;
 mod monitor;
 mod outbound;
+mod prefetch;
+mod replies;
+mod requests;
 mod routes;
 mod supervisor;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures::future::{try_join, try_join_all};
+use futures::future::{try_join_all, try_join3};
+use futures::stream;
 use hub_core::id::ServiceName;
+use hub_core::time::Timestamp;
 use hub_node::config::file_name;
 use hub_node_workers::lifecycle::Signals;
 use hub_storage::rabbitmq::bridge::Endpoint;
 use inbound::Inbound;
-use message_hub_client::RelayReportInput;
+use message_hub_client::{RelayReportInput, source};
 use monitor::RouteMonitor;
 use outbound::Outbound;
+use prefetch::MAX_PREFETCH;
 use prometheus::Registry;
+use replies::Replies;
 use routes::Routes;
 use secrecy::SecretString;
 use supervisor::{Bridge, Supervisor};
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::ClientArgs;
-use crate::daemon::{self, Health, OnRefusedToken, Probes, Reporter, STOP_TIMEOUT};
+use crate::daemon::{self, Health, OnRefusedToken, Probes, Refusals, Reporter, STOP_TIMEOUT};
 use crate::{Failure, arg_parsers, definition, output};
 
 const STOP_TIMEOUT_WARNING: &str = "warning: the stop has timed out: any unacked messages will be delivered again, \
-                                    unless they have reached their queue's delivery limit";
+                                    unless they have reached their queue's delivery limit, and callers that still \
+                                    wait get no reply";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The routes, in YAML or JSON; - for standard input.
     #[arg(long, short, value_name = "FILE")]
     file: String,
-    /// The applications' RabbitMQ: amqp://USER:PASSWORD@HOST/VHOST, or amqps:// for TLS.
+    /// The applications' RabbitMQ: amqp://USER:PASSWORD@HOST/VHOST, or amqps:// for TLS. For failover, list
+    /// the URLs of several nodes, separated by commas.
     #[arg(
         long,
         env = "MESSAGE_HUB_BRIDGE_BROKER",
@@ -49,7 +61,7 @@ pub(super) struct Args {
         required_unless_present = "broker_file"
     )]
     broker: Option<SecretString>,
-    /// A file that holds that URL; it takes precedence.
+    /// A file that holds those URLs; it takes precedence.
     #[arg(long, value_name = "FILE", value_parser = file_name())]
     broker_file: Option<PathBuf>,
     /// Certificate authorities (PEM) that may have signed the broker's certificate, besides the public ones.
@@ -75,13 +87,12 @@ impl Args {
             .transpose()?;
 
         // The parser's error may quote the password.
-        Endpoint::new(url, authorities).map_err(|_| Failure::Usage(format!("{option}: must be a URL such as amqp://USER:PASSWORD@HOST:5672/VHOST, with its parts percent-encoded")))
+        Endpoint::new(url, authorities).map_err(|_| Failure::Usage(format!("{option}: must be a URL such as amqp://USER:PASSWORD@HOST:5672/VHOST, with its parts percent-encoded, or several such URLs separated by commas")))
     }
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let routes = Routes::parse(&definition::read(&args.file)?)
-        .map_err(|error| Failure::Usage(format!("{}: {error}", args.file)))?;
+    let routes: Routes = definition::read_as(&args.file)?;
     let bridge = Bridge {
         broker: args.broker()?,
         client: args.client.client()?.one_round().telling(|_| {}),
@@ -92,24 +103,35 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut signals = Signals::catch().map_err(Failure::failed)?;
 
     let mut probes = Probes { registry: Registry::new(), parts: Vec::new() };
-    let mut names = Vec::new();
+    let refusals = Arc::<Refusals>::default();
     let mut supervise = |name: String| -> Result<_, Failure> {
-        let monitor = RouteMonitor::register(name.clone(), &probes.registry).map_err(Failure::failed)?;
+        let monitor =
+            RouteMonitor::register(name, &probes.registry, Arc::clone(&refusals)).map_err(Failure::failed)?;
         probes.parts.push(Arc::clone(&monitor.health));
-        names.push(name);
         Ok(Supervisor { bridge: &bridge, monitor })
     };
-    let (mut inbound, mut outbound) = (Vec::new(), Vec::new());
+    let names = routes.names();
+    let (mut inbound, mut replies, mut outbound) = (Vec::new(), Vec::new(), Vec::new());
     for route in routes.to_hub {
-        inbound.push(Inbound { supervisor: supervise(route.name())?, route });
+        let supervisor = supervise(route.name())?;
+        let mut requests = None;
+        if let Some(templates) = route.reply.get() {
+            let (sender, mut receiver) = mpsc::channel(MAX_PREFETCH.into());
+            let publisher =
+                Replies::new(supervise(format!("replies for {}", route.name()))?, templates.clone());
+            replies.push(publisher.run(stream::poll_fn(move |context| receiver.poll_recv(context))));
+            requests = Some(sender);
+        }
+        inbound.push(Inbound::new(supervisor, route, requests).run());
     }
     for route in routes.from_hub {
         outbound.push(Outbound::new(supervise(route.name())?, route));
     }
-    let reporter = reporter(&bridge, &names, probes.parts.clone())?;
+    let reporter = reporter(&bridge, &names, probes.parts.clone())?.with_refusals(refusals);
 
-    let routing = try_join(
-        try_join_all(inbound.iter().map(Inbound::run)),
+    let routing = try_join3(
+        try_join_all(inbound),
+        try_join_all(replies),
         try_join_all(outbound.iter().map(Outbound::run)),
     );
     let stop_timeout = async {
@@ -139,4 +161,8 @@ fn reporter(bridge: &Bridge, names: &[String], routes: Vec<Arc<Health>>) -> Resu
         ..RelayReportInput::default()
     };
     Ok(Reporter::new(&bridge.client, bridge.sender.clone(), state)?)
+}
+
+fn now() -> Timestamp {
+    Timestamp::EPOCH.plus(Duration::from_secs(source::unix_seconds()))
 }

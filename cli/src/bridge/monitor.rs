@@ -1,4 +1,4 @@
-//! What a route tells its operator: log lines and metrics.
+//! What a route tells its operator: log lines, metrics, and refusals for the hub's overview.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use message_hub_client::source;
 use prometheus::{IntCounter, IntGauge, Opts, Registry};
 
-use crate::daemon::Health;
+use super::convert::Dropped;
+use crate::daemon::{Health, Refusals};
 use crate::output;
 
 /// A route logs at most one refused message in this time.
@@ -17,17 +18,30 @@ pub(super) struct RouteMonitor {
     pub(super) name: String,
     pub(super) health: Arc<Health>,
     pub(super) forwarded: IntCounter,
+    pub(super) skipped: IntCounter,
     refused: IntCounter,
     without_id: IntCounter,
+    dropped_reply_to: IntCounter,
+    dropped_due_time: IntCounter,
+    unreported: Arc<Refusals>,
     next_refusal_log: Cell<Instant>,
 }
 
 impl RouteMonitor {
-    pub(super) fn register(name: String, registry: &Registry) -> prometheus::Result<Self> {
+    pub(super) fn register(
+        name: String,
+        registry: &Registry,
+        unreported: Arc<Refusals>,
+    ) -> prometheus::Result<Self> {
         let opts = |metric: &str, help: &str| Opts::new(metric, help).const_label("route", &name);
-        let counter = |metric, help| {
-            let counter = IntCounter::with_opts(opts(metric, help))?;
+        let register = |opts| {
+            let counter = IntCounter::with_opts(opts)?;
             registry.register(Box::new(counter.clone())).map(|()| counter)
+        };
+        let counter = |metric, help| register(opts(metric, help));
+        let dropped = |field| {
+            let help = "Messages that have lost a field, because their route lacks the option for it.";
+            register(opts("hub_bridge_dropped_fields_total", help).const_label("field", field))
         };
         let ready = IntGauge::with_opts(opts("hub_bridge_ready", "1 while the route works."))?;
         registry.register(Box::new(ready.clone()))?;
@@ -35,14 +49,18 @@ impl RouteMonitor {
         Ok(Self {
             health: Arc::new(Health::new(ready)),
             forwarded: counter("hub_bridge_forwarded_total", "Messages that the other side has accepted.")?,
+            skipped: counter(
+                "hub_bridge_skipped_total",
+                "Messages that were acked without being forwarded: for their type, their origin or their expiry.",
+            )?,
             refused: counter(
                 "hub_bridge_refused_total",
                 "Messages that went to the error queue, or got a nack.",
             )?,
-            without_id: counter(
-                "hub_bridge_without_id_total",
-                "Messages from the queue that have no message_id.",
-            )?,
+            without_id: counter("hub_bridge_without_id_total", "Messages from the queue that have no id.")?,
+            dropped_reply_to: dropped("reply_to")?,
+            dropped_due_time: dropped("due_time")?,
+            unreported,
             next_refusal_log: Cell::new(source::instant()),
             name,
         })
@@ -50,6 +68,7 @@ impl RouteMonitor {
 
     pub(super) fn record_refusal(&self, what: &str) {
         self.refused.inc();
+        self.report(what);
 
         let now = source::instant();
         if now >= self.next_refusal_log.get() {
@@ -61,10 +80,34 @@ impl RouteMonitor {
     pub(super) fn record_missing_id(&self) {
         if self.without_id.get() == 0 {
             output::note(&format!(
-                "warning: {}: a message has no message_id, so a crash or a lost connection can double such messages",
+                "warning: {}: a message has no message_id, so a crash or a lost connection can double such messages. If \
+                 they have an id elsewhere, set `map.id` on the route",
                 self.name
             ));
         }
         self.without_id.inc();
+    }
+
+    pub(super) fn record_dropped(&self, field: Dropped) {
+        let (counter, what) = match field {
+            Dropped::ReplyTo => (
+                &self.dropped_reply_to,
+                "a message has a reply_to, but its caller gets no reply: set `reply` on the route, to true or false",
+            ),
+            Dropped::DueTime => (
+                &self.dropped_due_time,
+                "a message has a due time in its header eta, but is delivered at once: set `map.deliver_at` on the route",
+            ),
+        };
+
+        if counter.get() == 0 {
+            output::note(&format!("warning: {}: {what}", self.name));
+        }
+        counter.inc();
+        self.report(what);
+    }
+
+    fn report(&self, what: &str) {
+        self.unreported.record(output::one_line(&format!("{}: {what}", self.name)));
     }
 }

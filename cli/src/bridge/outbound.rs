@@ -1,33 +1,33 @@
-//! A route from a pull service to an exchange. A message is acked only once the broker has confirmed it, so a
-//! crash at any point repeats messages with their ids, and loses none. The hub hands out one message of an
-//! ordering key at a time.
+//! A route from a pull service to an exchange. A message is acked only once the broker has confirmed it, or
+//! its reply has arrived. So a crash at any point repeats messages with their ids, and loses none. The hub
+//! hands out one message of an ordering key at a time.
 
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::channel::mpsc::{self, UnboundedSender};
+use futures::future::{join, join_all};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use hub_core::time::Timestamp;
 use hub_storage::rabbitmq;
-use hub_storage::rabbitmq::bridge::{Publisher, Session};
-use hub_types::consumer::ReceivedBatch;
-use message_hub_client::{Answer, Call, Error, ExtendInput, NackInput, ReceiveInput, ReceivedMessage};
-use serde_json::{Value, json};
+use hub_storage::rabbitmq::bridge::{NotPublished, Publication, Publisher, Session};
+use message_hub_client::ReceivedMessage;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::convert;
+use super::convert::{self, MessageField};
+use super::leases::{EXTEND_INTERVAL, Leases};
+use super::requests::{ReplyReceiver, Requests};
 use super::routes::OutboundRoute;
 use super::supervisor::{RouteError, Supervisor};
 use crate::Failure;
-use crate::batch_policy::{BatchResponse, is_transient};
 
 /// How many batches are on their way at a time.
 const WORKERS: usize = 4;
-const LEASE_SECONDS: u32 = 30;
-const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
-/// A poll is never cut off, because its response may hold leases. So it must end within the time for a stop.
-const RECEIVE: ReceiveInput =
-    ReceiveInput { max: Some(100), lease_seconds: Some(LEASE_SECONDS), wait_seconds: Some(3) };
+const BATCH_SIZE: u32 = 100;
+/// How many messages of a batch are read from the hub at a time, for their expiry.
+const CONCURRENT_READS: usize = 16;
 
 pub(super) struct Outbound<'a> {
     route: OutboundRoute,
@@ -39,6 +39,12 @@ pub(super) struct Outbound<'a> {
     is_late: Cell<bool>,
 }
 
+/// Where a route that waits for replies leaves its confirmed messages.
+struct RequestQueue<'a> {
+    requests: &'a Requests<'a>,
+    confirmed: UnboundedSender<(ReceivedMessage<'static>, ReplyReceiver)>,
+}
+
 impl<'a> Outbound<'a> {
     pub(super) const fn new(supervisor: Supervisor<'a>, route: OutboundRoute) -> Self {
         Self { route, supervisor, is_probing: Cell::new(false), is_late: Cell::new(false) }
@@ -47,10 +53,13 @@ impl<'a> Outbound<'a> {
     pub(super) async fn run(&self) -> Result<(), Failure> {
         let work = async |session: &Session| {
             session.find_exchange(&self.route.exchange).await?;
+            if self.route.uses(MessageField::ExpiresAt) {
+                self.supervisor.wait_for_read_scope().await?;
+            }
 
             // When one worker fails, the others finish their batches.
             let stop = self.supervisor.bridge.stop.child_token();
-            let workers = if self.is_probing.get() { 1 } else { WORKERS };
+            let workers = if self.is_probing.get() || self.route.reply.get().is_some() { 1 } else { WORKERS };
             join_all((0..workers).map(|_| self.work(session, &stop))).await.into_iter().collect()
         };
         self.supervisor.keep_connected(work).await
@@ -58,22 +67,51 @@ impl<'a> Outbound<'a> {
 
     async fn work(&self, session: &Session, stop: &CancellationToken) -> Result<(), RouteError> {
         let _stops_others = stop.drop_guard_ref();
-        let is_probe = self.is_probing.get();
         let mut publisher = session.publisher().await?;
+        let Some(mapping) = self.route.reply.get() else {
+            return self.forward_all(session, &mut publisher, None, stop).await;
+        };
+
+        let replies = publisher.consume_replies().await?;
+        let requests = Requests::new(&self.supervisor, mapping, self.route.content_type.as_ref());
+        let (confirmed, open) = mpsc::unbounded();
+
+        let queue = RequestQueue { requests: &requests, confirmed };
+        let forwarding = self.forward_all(session, &mut publisher, Some(queue), stop);
+        let completing = open.for_each_concurrent(None, |(message, reply)| requests.complete(message, reply));
+        tokio::select! {
+            (result, ()) = join(forwarding, completing) => result,
+            never = requests.dispatch(replies) => match never {},
+        }
+    }
+
+    async fn forward_all(
+        &self,
+        session: &Session,
+        publisher: &mut Publisher,
+        queue: Option<RequestQueue<'_>>,
+        stop: &CancellationToken,
+    ) -> Result<(), RouteError> {
+        let is_probe = self.is_probing.get();
 
         while !stop.is_cancelled() && publisher.is_open() && self.is_probing.get() == is_probe {
-            let received =
-                if session.is_blocked() { Err(RouteError::Unconfirmed) } else { self.receive().await };
+            let received = if session.is_blocked() {
+                Err(RouteError::Unconfirmed)
+            } else {
+                self.receive(queue.as_ref()).await
+            };
             match received {
-                // The route has failed during the poll. A release uses no retry.
+                // The route has failed during the poll.
                 Ok(messages) if self.is_probing.get() != is_probe || !publisher.is_open() => {
-                    self.release(&messages).await?
+                    self.leases().release(&messages).await?;
                 }
-                Ok(messages) if is_probe && messages.is_empty() => {}
                 Ok(messages) => {
-                    self.forward(&mut publisher, &messages).await?;
-                    if is_probe {
-                        self.is_probing.set(false);
+                    let messages = self.skip(messages).await?;
+                    if !messages.is_empty() {
+                        self.forward(publisher, &messages, queue.as_ref()).await?;
+                        if is_probe {
+                            self.is_probing.set(false);
+                        }
                     }
                     if !self.is_late.get() && !self.is_probing.get() {
                         self.supervisor.record_success();
@@ -85,153 +123,144 @@ impl<'a> Outbound<'a> {
         if stop.is_cancelled() || publisher.is_open() { Ok(()) } else { Err(RouteError::Closed) }
     }
 
-    async fn release(&self, messages: &[ReceivedMessage<'_>]) -> Result<(), RouteError> {
-        for message in messages {
-            self.change_lease(message, "release", json!({"attempt": message.attempt})).await?;
-        }
-        Ok(())
+    const fn leases(&self) -> Leases<'_> {
+        Leases(&self.supervisor)
     }
 
-    async fn receive(&self) -> Result<Vec<ReceivedMessage<'static>>, RouteError> {
-        let input = if self.is_probing.get() { ReceiveInput { max: Some(1), ..RECEIVE } } else { RECEIVE };
-        let call = Call::post(format!("/api/v1/services/{}/receive", self.route.service))
-            .json(json!(input).to_string());
-        let wait = Duration::from_secs(RECEIVE.wait_seconds.unwrap_or_default().into());
-        Ok(self
-            .supervisor
-            .bridge
-            .client
-            .waiting(wait)
-            .send(call)
-            .await?
-            .json::<ReceivedBatch<'static>>()?
-            .messages)
+    async fn receive(
+        &self,
+        queue: Option<&RequestQueue<'_>>,
+    ) -> Result<Vec<ReceivedMessage<'static>>, RouteError> {
+        let max = match queue {
+            _ if self.is_probing.get() => 1,
+            Some(queue) => queue.requests.free_slots().await,
+            None => BATCH_SIZE,
+        };
+        self.leases().receive(self.route.service.as_str(), max).await
+    }
+
+    /// Acks the messages that the route does not carry, and returns the others.
+    async fn skip(
+        &self,
+        messages: Vec<ReceivedMessage<'static>>,
+    ) -> Result<Vec<ReceivedMessage<'static>>, RouteError> {
+        let (skipped, carried): (Vec<_>, Vec<_>) =
+            messages.into_iter().partition(|message| convert::is_skipped(message, &self.route));
+
+        self.leases().ack_all(&Vec::from_iter(&skipped)).await?;
+        self.supervisor.monitor.skipped.inc_by(skipped.len() as u64);
+        Ok(carried)
     }
 
     async fn forward(
         &self,
         publisher: &mut Publisher,
-        messages: &[ReceivedMessage<'_>],
+        messages: &[ReceivedMessage<'static>],
+        queue: Option<&RequestQueue<'_>>,
     ) -> Result<(), RouteError> {
-        if messages.is_empty() {
-            return Ok(());
-        }
-
-        let (mut valid, mut publications, mut nacks) = (Vec::new(), Vec::new(), Vec::new());
-        for message in messages {
-            match convert::to_amqp(message, &self.route) {
-                Ok(publication) => {
-                    valid.push(message);
-                    publications.push(publication);
-                }
-                Err(reason) => nacks.push((message, NackInput { reject: true, ..nack(message, reason) })),
-            }
-        }
+        let (valid, publications) = self.convert(messages).await?;
+        let replies: Vec<_> =
+            valid.iter().map(|message| queue.map(|queue| queue.requests.open(message))).collect();
 
         let published = tokio::select! {
             published = publisher.publish(&publications) => published,
-            never = self.keep_leases(messages) => match never {},
+            never = self.keep_leases(&valid) => match never {},
         };
         self.is_late.set(false);
         if published.as_ref().is_err_and(rabbitmq::Error::is_channel_error) {
             self.is_probing.set(true);
         }
 
-        let mut confirmed = Vec::new();
-        for (index, message) in valid.into_iter().enumerate() {
+        let (mut done, mut failed) = (Vec::new(), Vec::new());
+        for (index, (message, reply)) in valid.into_iter().zip(replies).enumerate() {
             match published.as_ref().ok().and_then(|results| results.get(index)) {
-                Some(Ok(())) => confirmed.push(message),
-                Some(Err(cause)) => nacks.push((message, nack(message, cause.to_string()))),
-                None => nacks.push((
-                    message,
-                    nack(
-                        message,
-                        "the broker has not confirmed it, but may have it: see the bridge's log".to_owned(),
-                    ),
-                )),
+                Some(Ok(())) => {
+                    self.supervisor.monitor.forwarded.inc();
+                    match queue.zip(reply) {
+                        Some((queue, reply)) => (queue.confirmed.unbounded_send((message.clone(), reply)))
+                            .map_err(|_| RouteError::Stopped)?,
+                        None => done.push(message),
+                    }
+                }
+                Some(Err(cause)) => failed.push((message, nack_reason(message, Some(*cause)))),
+                None => failed.push((message, nack_reason(message, None))),
             }
         }
 
-        self.ack(&confirmed).await?;
-        for (message, nack) in nacks {
-            self.supervisor.monitor.record_refusal(&format!(
-                "message {}: {}",
-                message.id,
-                nack.reason.as_deref().unwrap_or_default()
-            ));
-            self.change_lease(message, "nack", json!(nack)).await?;
+        self.leases().ack_all(&done).await?;
+        for (message, reason) in failed {
+            self.supervisor.monitor.record_refusal(&format!("{reason} (message {})", message.id));
+            self.leases().nack(message, &reason).await?;
         }
         Ok(published.map(drop)?)
     }
 
+    /// Rejects the messages that cannot be converted, and returns the others with their publications.
+    async fn convert<'m>(
+        &self,
+        messages: &'m [ReceivedMessage<'static>],
+    ) -> Result<(Vec<&'m ReceivedMessage<'static>>, Vec<Publication>), RouteError> {
+        let expiries: Vec<_> = stream::iter(messages)
+            .map(|message| self.expiry(message))
+            .buffered(CONCURRENT_READS)
+            .try_collect()
+            .await?;
+
+        let (mut valid, mut publications) = (Vec::new(), Vec::new());
+        for (message, expires_at) in messages.iter().zip(expiries) {
+            match convert::to_amqp(message, expires_at, &self.route) {
+                Ok(publication) => {
+                    valid.push(message);
+                    publications.push(publication);
+                }
+                Err(error) => {
+                    self.supervisor.monitor.record_refusal(&format!("{error} (message {})", message.id));
+                    self.leases().reject(message, &error.to_string()).await?;
+                }
+            }
+        }
+        Ok((valid, publications))
+    }
+
+    /// A received message does not include its expiry, so it is read only if a template needs it.
+    async fn expiry(&self, message: &ReceivedMessage<'_>) -> Result<Option<Timestamp>, RouteError> {
+        if !self.route.uses(MessageField::ExpiresAt) {
+            return Ok(None);
+        }
+
+        loop {
+            match Box::pin(self.supervisor.bridge.read_message(message.id, Duration::ZERO)).await {
+                Ok(stored) => return Ok(stored.and_then(|stored| stored.expires_at)),
+                Err(error) => self.supervisor.back_off(error.into()).await?,
+            }
+        }
+    }
+
     /// Runs while the confirms are awaited.
-    async fn keep_leases(&self, messages: &[ReceivedMessage<'_>]) -> Infallible {
+    async fn keep_leases(&self, messages: &[&ReceivedMessage<'_>]) -> Infallible {
         loop {
             sleep(EXTEND_INTERVAL).await;
             self.is_late.set(true);
             self.supervisor.record_failure(&RouteError::Unconfirmed);
 
             for message in messages {
-                let extend = ExtendInput { attempt: message.attempt, seconds: LEASE_SECONDS };
-                if let Err(error) = self.change_lease(message, "extend", json!(extend)).await {
+                if let Err(error) = self.leases().extend(message).await {
                     self.supervisor.record_failure(&error);
                     break;
                 }
             }
         }
     }
-
-    /// An ack counts even after its lease has expired, so it is repeated through any outage.
-    async fn ack(&self, messages: &[&ReceivedMessage<'_>]) -> Result<(), RouteError> {
-        if messages.is_empty() {
-            return Ok(());
-        }
-        self.supervisor.monitor.forwarded.inc_by(messages.len() as u64);
-        let (ids, attempts): (Vec<_>, Vec<_>) =
-            messages.iter().map(|message| (message.id, message.attempt)).unzip();
-        let body = json!({"ids": ids, "attempts": attempts});
-
-        loop {
-            let results = self.post("/api/v1/messages/ack", &body).await?.json::<BatchResponse>()?.results;
-            // Any other problem means that the message has ended in another way.
-            match results
-                .into_iter()
-                .filter_map(|result| serde_json::from_value(result).ok())
-                .find(is_transient)
-            {
-                Some(problem) => self.supervisor.back_off(problem.into()).await?,
-                None => return Ok(()),
-            }
-        }
-    }
-
-    async fn change_lease(
-        &self,
-        message: &ReceivedMessage<'_>,
-        verb: &str,
-        body: Value,
-    ) -> Result<(), RouteError> {
-        match self.post(&format!("/api/v1/messages/{}/{verb}", message.id), &body).await {
-            // The lease is lost, so the hub has decided about the message itself.
-            Err(RouteError::Hub(Error::Refused(problem))) if matches!(problem.status, 404 | 409) => Ok(()),
-            result => result.map(drop),
-        }
-    }
-
-    /// Repeats the request until the hub has decided about it.
-    async fn post(&self, path: &str, body: &Value) -> Result<Answer, RouteError> {
-        loop {
-            match self.supervisor.bridge.client.send(Call::post(path).json(body.to_string())).await {
-                Ok(response) => return Ok(response),
-                Err(Error::Refused(problem)) if !is_transient(&problem) && problem.status != 401 => {
-                    return Err((*problem).into());
-                }
-                Err(error) => self.supervisor.back_off(error.into()).await?,
-            }
-        }
-    }
 }
 
-fn nack(message: &ReceivedMessage<'_>, reason: String) -> NackInput {
-    NackInput { attempt: message.attempt, reason: Some(reason), ..NackInput::default() }
+/// `cause` is `None` if the broker has not responded.
+fn nack_reason(message: &ReceivedMessage<'_>, cause: Option<NotPublished>) -> String {
+    match cause {
+        Some(NotPublished::Unroutable) => format!(
+            "the broker has no queue for the type {}: bind one, or add the type to the route's `skip_types`",
+            message.message_type
+        ),
+        Some(cause @ NotPublished::Refused) => cause.to_string(),
+        None => "the broker has not confirmed it, but may have it: see the bridge's log".to_owned(),
+    }
 }

@@ -4,12 +4,14 @@ use std::cell::Cell;
 use std::error::Error as _;
 use std::time::Duration;
 
-use hub_core::id::ServiceName;
+use hub_core::error::code;
+use hub_core::id::{MessageId, ServiceName};
 use hub_storage::rabbitmq;
 use hub_storage::rabbitmq::bridge::{Endpoint, LossyQueue, NotPublished, Session};
-use message_hub_client::{Client, Error, Problem};
+use message_hub_client::{Call, Client, Error, MessageView, Problem};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use super::monitor::RouteMonitor;
 use crate::Failure;
@@ -45,15 +47,15 @@ pub(super) enum RouteError {
     ErrorQueue(#[source] NotPublished),
     #[error(transparent)]
     Hub(#[from] Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
     #[error("the hub's response does not match the request")]
     Mismatch,
     #[error(
         "the broker has sent a malformed message: remove it from the queue before you restart the bridge"
     )]
     Unreadable,
-    #[error(
-        "a message has the header x-stream-offset, and a bridge would miss messages of a stream: use a quorum or classic queue"
-    )]
+    #[error("the queue is a stream, so the bridge would miss messages: use a quorum or classic queue")]
     Stream,
     #[error("the bridge stops")]
     Stopped,
@@ -72,6 +74,21 @@ pub(super) struct Bridge {
     pub(super) sender: Option<ServiceName>,
     pub(super) stop: CancellationToken,
     pub(super) on_refused_token: Cell<OnRefusedToken>,
+}
+
+impl Bridge {
+    /// Waits for at most `wait` until the message has ended. Returns `None` if the hub does not have it.
+    pub(super) async fn read_message(
+        &self,
+        id: MessageId,
+        wait: Duration,
+    ) -> Result<Option<MessageView<'static>>, Error> {
+        let call = Call::get(format!("/api/v1/messages/{id}?wait={}", wait.as_secs()));
+        match self.client.waiting(wait).send(call).await {
+            Err(Error::Refused(problem)) if problem.code == code::NO_MESSAGE.to_string() => Ok(None),
+            response => response?.json().map(Some),
+        }
+    }
 }
 
 pub(super) struct Supervisor<'a> {
@@ -136,6 +153,14 @@ impl Supervisor<'_> {
         match self.back_off(error).await {
             Err(RouteError::Stopped) => sleep(DEFAULT_BACKOFF).await,
             result => result?,
+        }
+        Ok(())
+    }
+
+    /// Waits until the hub lets the token read messages.
+    pub(super) async fn wait_for_read_scope(&self) -> Result<(), RouteError> {
+        while let Err(error) = self.bridge.read_message(MessageId(Uuid::nil()), Duration::ZERO).await {
+            self.back_off(error.into()).await?;
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use hub_core::parse;
 use hub_storage::ServerUrl;
 use message_hub_client::Error;
 pub(crate) use probes::Probes;
-pub(crate) use reporter::Reporter;
+pub(crate) use reporter::{Refusals, Reporter};
 use secrecy::{ExposeSecret as _, SecretString};
 
 use crate::args::ClientArgs;

@@ -1,12 +1,14 @@
 //! Tells the hub how a relay or a bridge is, so that it can show one that is stuck or gone.
 
 use std::convert::Infallible;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hub_core::id::ServiceName;
+use hub_types::relay::{BridgeRefusals, RelayReportBody};
 use message_hub_client::{Call, Client, Error, RelayReportInput, RelayReportView, source};
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::{sleep, timeout};
@@ -21,12 +23,24 @@ const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A warning follows this many failed reports in a row. Shorter outages do not show at the hub.
 const FAILURES_BEFORE_WARNING: u64 = 6;
 
+/// The refusals that the hub has not heard of yet.
+#[derive(Default)]
+pub(crate) struct Refusals(Mutex<BridgeRefusals>);
+
+impl Refusals {
+    pub(crate) fn record(&self, reason: String) {
+        let mut refusals = self.0.lock();
+        *refusals = BridgeRefusals { count: refusals.count.saturating_add(1), reason };
+    }
+}
+
 pub(crate) struct Reporter {
     client: Client,
     relay_id: String,
     service: Option<ServiceName>,
     /// Gives the figures of a report.
     state: Box<dyn Fn() -> RelayReportInput + Send + Sync>,
+    refusals: Arc<Refusals>,
     /// It stays set, because the other service goes on writing rows while its relay restarts.
     shared_with: OnceLock<ServiceName>,
     is_token_refused: AtomicBool,
@@ -45,11 +59,16 @@ impl Reporter {
             relay_id: source::request_key()?,
             service,
             state: Box::new(state),
+            refusals: Arc::default(),
             shared_with: OnceLock::new(),
             is_token_refused: AtomicBool::new(false),
             attempted: Notify::new(),
             first_report: OnceCell::new(),
         })
+    }
+
+    pub(crate) fn with_refusals(self, refusals: Arc<Refusals>) -> Self {
+        Self { refusals, ..self }
     }
 
     /// Waits briefly until a report has succeeded or failed. Only the first call waits.
@@ -114,8 +133,14 @@ impl Reporter {
             stopped,
             ..(self.state)()
         };
+        let refusals = self.refusals.0.lock().clone();
+        let count = refusals.count;
+        let body = RelayReportBody { report, refusals: (count > 0).then_some(refusals) };
 
-        self.client.send(Call::post("/api/v1/relay-reports").json(json!(report).to_string())).await?.json()
+        let response =
+            self.client.send(Call::post("/api/v1/relay-reports").json(json!(body).to_string())).await?;
+        self.refusals.0.lock().count -= count;
+        response.json()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Reads YAML as its author meant it. Where YAML would silently make something else of a value, the file is
 //! refused, or gets a warning.
 
+mod lines;
 mod numbers;
 mod scan;
 #[cfg(test)]
@@ -10,6 +11,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use serde_saphyr::{Error, UserMessageFormatter};
+
+pub(crate) use self::lines::line_of;
 
 /// The hub takes content of 128 levels, and a file has its own around that.
 const MAX_DEPTH: usize = 140;

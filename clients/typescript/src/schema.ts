@@ -878,6 +878,16 @@ export interface components {
       /** @description The breakers, sorted by service. */
       items: components["schemas"]["BreakerView"][];
     };
+    /** @description Messages that a bridge could not carry, or only in part. */
+    BridgeRefusals: {
+      /**
+       * Format: int32
+       * @description How many.
+       */
+      count: number;
+      /** @description The reason for the last one. The hub keeps 300 bytes of it. */
+      reason: string;
+    };
     /** @description A message that was cancelled. */
     CancelledView: {
       /**
@@ -2938,6 +2948,21 @@ export interface components {
       url?: string | null;
       /** @description Version of the service, for information. */
       version?: string | null;
+    };
+    /**
+     * @description The state of one relay or bridge, and what a bridge has refused.
+     * @example {
+     *       "failing_seconds": 0,
+     *       "oldest_seconds": 12,
+     *       "refused_rows": 1,
+     *       "relay_id": "5f0c",
+     *       "rows": 3,
+     *       "service": "character",
+     *       "stopped": false
+     *     }
+     */
+    RelayReportBody: components["schemas"]["RelayReportInput"] & {
+      refusals?: components["schemas"]["BridgeRefusals"] | null;
     };
     /**
      * @description The state of one relay. It holds nothing of what the rows say.

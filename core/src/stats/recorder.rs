@@ -106,9 +106,9 @@ impl Recorder {
         self.relays.lock().record(service, report, self.clock.instant());
     }
 
-    /// Counts a refused call, or a refused message of a batch.
-    pub fn count_refusal(&self, sender: RefusedSender, code: Code, reason: &str) {
-        self.refusals.lock().record(sender, code, reason, self.clock.instant());
+    /// Counts refused calls or messages. `reason` is that of the last one.
+    pub fn count_refusals(&self, sender: RefusedSender, code: Code, count: u64, reason: &str) {
+        self.refusals.lock().record(sender, code, count, reason, self.clock.instant());
     }
 
     /// What this node has refused lately.

@@ -106,7 +106,14 @@ impl RefusalSeries {
 }
 
 impl RefusalTable {
-    pub(super) fn record(&mut self, sender: RefusedSender, code: Code, reason: &str, now: Instant) {
+    pub(super) fn record(
+        &mut self,
+        sender: RefusedSender,
+        code: Code,
+        count: u64,
+        reason: &str,
+        now: Instant,
+    ) {
         // Unknown callers must stay apart from the others, which can raise an alert.
         let mut key = (sender, code);
         if self.0.len() >= MAX_PAIRS && key.0 != RefusedSender::Unknown && !self.0.contains_key(&key) {
@@ -115,14 +122,14 @@ impl RefusalTable {
 
         let series = self.0.entry(key).or_insert_with(|| RefusalSeries::new(now));
         series.last = now;
-        series.total += 1;
+        series.total += count;
         reason.split_at(reason.floor_char_boundary(MAX_REASON_BYTES)).0.clone_into(&mut series.reason);
 
         match series.buckets.back_mut() {
-            Some((start, count)) if now.saturating_duration_since(*start) < BUCKET_WIDTH => *count += 1,
+            Some((start, sum)) if now.saturating_duration_since(*start) < BUCKET_WIDTH => *sum += count,
             _ => {
                 series.expire(now);
-                series.buckets.push_back((now, 1));
+                series.buckets.push_back((now, count));
             }
         }
     }
@@ -163,7 +170,7 @@ mod tests {
     fn refused_at(minutes: &[u64], reason: &str) -> RefusalTable {
         let mut table = RefusalTable::default();
         for number in minutes {
-            table.record(RefusedSender::Named("shop".into()), code::SCOPE, reason, minute(*number));
+            table.record(RefusedSender::Named("shop".into()), code::SCOPE, 1, reason, minute(*number));
         }
         table
     }
@@ -194,9 +201,9 @@ mod tests {
         let mut table = RefusalTable::default();
         let reason = "€".repeat(1_000);
         for number in 0..1_000_000 {
-            table.record(RefusedSender::Named(number.to_string()), code::SCOPE, &reason, minute(0));
+            table.record(RefusedSender::Named(number.to_string()), code::SCOPE, 1, &reason, minute(0));
         }
-        table.record(RefusedSender::Unknown, code::SCOPE, &reason, minute(0));
+        table.record(RefusedSender::Unknown, code::SCOPE, 1, &reason, minute(0));
 
         let counts = table.counts(minute(0));
 

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use hub_core::error::Code;
+use hub_core::error::{Code, code};
 use hub_core::stats::{REFUSAL_WINDOW, RefusalCount, RefusedSender};
 use hub_core::time::Timestamp;
 use hub_types::command;
@@ -17,10 +17,14 @@ pub(super) fn findings(mut counts: Vec<RefusalCount>, now: Timestamp) -> impl It
 }
 
 fn finding(count: &RefusalCount, now: Timestamp) -> Finding {
-    let (who, severity) = match &count.sender {
-        RefusedSender::Named(name) => (format!("{name} was"), Severity::Warning),
-        RefusedSender::Others => ("other senders were".to_owned(), Severity::Warning),
-        RefusedSender::Unknown => ("unknown callers were".to_owned(), Severity::Notice),
+    let code = Code(count.code);
+    let (what, severity) = match &count.sender {
+        RefusedSender::Named(name) if code == code::BRIDGE_REFUSED => {
+            (format!("a RabbitMQ bridge of {name} could not carry a message"), Severity::Warning)
+        }
+        RefusedSender::Named(name) => (format!("{name} was refused"), Severity::Warning),
+        RefusedSender::Others => ("other senders were refused".to_owned(), Severity::Warning),
+        RefusedSender::Unknown => ("unknown callers were refused".to_owned(), Severity::Notice),
     };
 
     // The finding outlasts its cause, so the age tells an operator whether a fix has worked.
@@ -35,8 +39,7 @@ fn finding(count: &RefusalCount, now: Timestamp) -> Finding {
         }
     };
 
-    let code = Code(count.code);
-    let explanation = format!("{who} refused {when}: {}", count.reason);
+    let explanation = format!("{what} {when}: {}", count.reason);
     Finding {
         service: count.sender.as_str().parse().ok(),
         code: Some(code.to_string()),

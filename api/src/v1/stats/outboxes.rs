@@ -8,12 +8,12 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use hub_core::access::Scope;
-use hub_core::error::FieldError;
+use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
-use hub_core::stats::Outbox;
+use hub_core::stats::{Outbox, RefusedSender};
 use hub_core::time::Timestamp;
 use hub_types::enums::OutboxStatus;
-use hub_types::relay::{RelayReportInput, RelayReportView};
+use hub_types::relay::{RelayReportBody, RelayReportInput, RelayReportView};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -126,14 +126,14 @@ fn explain_bridge(service: &ServiceName, status: OutboxStatus) -> String {
 
 /// Report the state of a relay
 ///
-/// `message-hub relay` calls this every few seconds. The node keeps the report in memory, for the overview
-/// and the statistics.
+/// `message-hub relay` and `bridge` call this every few seconds. The node keeps the report in memory, for the
+/// overview and the statistics.
 #[utoipa::path(
     post,
     path = "/api/v1/relay-reports",
     operation_id = "reportRelay",
     tag = "messages",
-    request_body = RelayReportInput,
+    request_body = RelayReportBody,
     responses((status = 200, description = "The node has the report.", body = RelayReportView)),
 )]
 pub(super) async fn report(
@@ -146,11 +146,15 @@ pub(super) async fn report(
     caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
     params.finish()?;
     let body = read_priority_body(&hub, &headers, body).await?;
-    let report: RelayReportInput = json::deserialize(&body.bytes)?;
+    let RelayReportBody { report, refusals } = json::deserialize(&body.bytes)?;
 
     let service = check(&report, &caller).map_err(|error| Problem::fields(vec![error]))?;
     caller.require_sender(&service)?;
     hub.stats.note_relay(service.clone(), report.clone());
+    if let Some(refusals) = refusals.filter(|refusals| refusals.count > 0) {
+        let sender = RefusedSender::Named(service.to_string());
+        hub.stats.count_refusals(sender, code::BRIDGE_REFUSED, refusals.count.into(), &refusals.reason);
+    }
 
     let shared_with = hub.cached_stats().await.outboxes.shared_with(&service, &report).cloned();
     Ok(Json(RelayReportView { shared_with }))

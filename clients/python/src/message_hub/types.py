@@ -190,6 +190,15 @@ class BreakerSettings(TypedDict):
     window_s: int
 
 
+class BridgeRefusals(TypedDict):
+    """
+    Messages that a bridge could not carry, or only in part.
+    """
+
+    count: int
+    reason: str
+
+
 CatchUpPolicy: TypeAlias = Literal['last', 'none']
 
 
@@ -2132,6 +2141,14 @@ class RegistrationInput(TypedDict):
     transactions: NotRequired[TransactionsInput | None]
     url: NotRequired[str | None]
     version: NotRequired[str | None]
+
+
+class RelayReportBody(RelayReportInput):
+    """
+    The state of one relay or bridge, and what a bridge has refused.
+    """
+
+    refusals: NotRequired[BridgeRefusals | None]
 
 
 class RevocationPage(TypedDict):

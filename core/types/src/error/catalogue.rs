@@ -91,6 +91,7 @@ catalogue! {
     1211 NO_JOB 404 "No such job" "No job has this number, or it ended so long ago that the hub has forgotten it." "`message-hub dead-letters jobs` lists the jobs that run, and the last ones that ended."
     1212 TOO_MANY_JOBS 429 "Too many jobs run" "The limit on jobs that run at the same time is reached." "Wait until one ends, or stop one: `message-hub dead-letters jobs` lists them."
     1213 DEFERRAL_PENDING 503 "Deferral is not stored yet" "A node still holds this attempt. It passes to the consumer a moment after the target has answered 202 with `Hub-Defer`." "Try again after `Retry-After`."
+    1214 BRIDGE_REFUSED 0 "A bridge could not carry a message" "A route of a RabbitMQ bridge has moved a message to its error queue, has returned one to the hub, or has dropped a `reply_to` or a due time." "The overview has the last reason, and the bridge's log has those of each route. Correct the route or the publisher. Then move the messages back from the error queue, or replay the dead letters."
     1301 NO_SERVICE 404 "No such service" "No service of this name is registered." "Check the name. `message-hub services list` shows all services."
     1302 NO_INSTANCE 404 "No such instance" "The service has no instance with this id." "Register it again."
     1303 REVISION 412 "Changed meanwhile" "`If-Match` names an older revision than the current one, or `If-None-Match: *` asks for a new service and there is one." "Read it again, and repeat the change on the current revision."

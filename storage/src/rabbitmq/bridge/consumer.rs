@@ -1,10 +1,13 @@
 //! Reads batches from an application's queue, and acks them. It never requeues a message, which a quorum
 //! queue would count towards its delivery limit.
 
+use std::time::Duration;
+
 use futures::stream::{Fuse, TryReadyChunksError};
 use futures::{StreamExt as _, TryStreamExt as _};
 use lapin::Channel;
 use lapin::options::{BasicAckOptions, BasicCancelOptions};
+use tokio::time::sleep;
 
 use super::session::find_queue;
 use super::{Delivery, ShortText};
@@ -48,6 +51,24 @@ impl Consumer {
             }
         };
         Ok(Some(batch.into_iter().map(Delivery).collect()))
+    }
+
+    /// Adds the messages that arrive within `wait`, until the batch has `size`.
+    pub async fn fill(&mut self, batch: &mut Vec<Delivery>, size: usize, wait: Duration) {
+        let deadline = sleep(wait);
+        tokio::pin!(deadline);
+
+        while batch.len() < size && self.failure.is_none() {
+            tokio::select! {
+                biased;
+                next = self.deliveries.next() => match next {
+                    Some(Ok(delivery)) => batch.push(Delivery(delivery)),
+                    Some(Err(failure)) => self.failure = Some(failure),
+                    None => return,
+                },
+                () = &mut deadline => return,
+            }
+        }
     }
 
     /// Asks the broker to deliver no more, unless the channel has closed. What has arrived can still be read

@@ -5,12 +5,21 @@ use std::collections::BTreeMap;
 use lapin::BasicProperties;
 use lapin::types::{AMQPValue, FieldTable, ShortString};
 use serde::Deserialize;
+use serde_json::Value;
+
+/// The `reply_to` of a request whose reply goes to the channel that has published it.
+pub const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
+
+/// A header of a stream's messages, and an argument of its consumers.
+pub(super) const STREAM_OFFSET: &str = "x-stream-offset";
 
 const PERSISTENT: u8 = 2;
 /// All properties must fit into one frame, which a stack trace in a header may have filled.
 const MAX_ERROR_HEADER_BYTES: usize = 32 << 10;
 /// RabbitMQ reads these as further routing keys, and closes the channel if they are text.
 const ROUTING_HEADERS: [&str; 2] = ["CC", "BCC"];
+/// The first routing key of a message in an error queue.
+const ROUTING_KEY_HEADER: &str = "hub-routing-key";
 
 /// A text that AMQP limits to 255 bytes, such as the name of a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -46,12 +55,24 @@ fn short(text: &str, what: &'static str) -> Result<ShortString, TooLong> {
 pub struct AmqpMessage<'a> {
     /// Its routing key.
     pub routing_key: &'a str,
+    /// The routing key that it had before it passed a retry queue or an error queue. It is only read.
+    pub first_routing_key: Option<&'a str>,
     /// The property `message_id`.
     pub id: Option<&'a str>,
     /// The property `type`.
     pub message_type: Option<&'a str>,
     /// The property `correlation_id`.
     pub correlation_id: Option<&'a str>,
+    /// The property `reply_to`.
+    pub reply_to: Option<&'a str>,
+    /// The property `content_type`.
+    pub content_type: Option<&'a str>,
+    /// The property `content_encoding`. It is only read.
+    pub content_encoding: Option<&'a str>,
+    /// The property `expiration`, in milliseconds.
+    pub expiration: Option<&'a str>,
+    /// The property `app_id`. It is only read.
+    pub app_id: Option<&'a str>,
     /// The headers whose values are text.
     pub headers: BTreeMap<&'a str, &'a str>,
     /// The others, each with its value if that is a whole number. They are only read.
@@ -70,24 +91,32 @@ impl Delivery {
         self.0.redelivered
     }
 
-    /// Whether it comes from a stream, which does not remember what a consumer has acked.
-    pub fn is_from_stream(&self) -> bool {
-        self.0.properties.headers().as_ref().is_some_and(|headers| headers.contains_key("x-stream-offset"))
+    /// Whether it has the header that a stream gives its messages. A shovel keeps that header.
+    pub fn has_stream_offset(&self) -> bool {
+        self.header(STREAM_OFFSET).is_some()
+    }
+
+    /// The size of its body.
+    pub const fn size(&self) -> usize {
+        self.0.data.len()
     }
 
     /// What it says.
     pub fn message(&self) -> AmqpMessage<'_> {
         let properties = &self.0.properties;
-        let [id, message_type, correlation_id] =
-            [properties.message_id(), properties.kind(), properties.correlation_id()]
-                .map(|text| text.as_ref().map(ShortString::as_str).filter(|text| !text.is_empty()));
         let headers = || properties.headers().iter().flatten();
 
         AmqpMessage {
             routing_key: self.0.routing_key.as_str(),
-            id,
-            message_type,
-            correlation_id,
+            first_routing_key: self.first_routing_key(),
+            id: non_empty(properties.message_id().as_ref()),
+            message_type: non_empty(properties.kind().as_ref()),
+            correlation_id: non_empty(properties.correlation_id().as_ref()),
+            reply_to: non_empty(properties.reply_to().as_ref()),
+            content_type: non_empty(properties.content_type().as_ref()),
+            content_encoding: non_empty(properties.content_encoding().as_ref()),
+            expiration: non_empty(properties.expiration().as_ref()),
+            app_id: non_empty(properties.app_id().as_ref()),
             headers: headers().filter_map(|(name, value)| Some((name.as_str(), as_text(value)?))).collect(),
             other_headers: headers()
                 .filter(|(_, value)| as_text(value).is_none() && **value != AMQPValue::Void)
@@ -97,6 +126,18 @@ impl Delivery {
         }
     }
 
+    fn header(&self, name: &str) -> Option<&AMQPValue> {
+        self.0.properties.headers().as_ref()?.inner().get(name)
+    }
+
+    /// `x-death` has an entry for each queue that has dead-lettered the message, the oldest last.
+    fn first_routing_key(&self) -> Option<&str> {
+        let Some(deaths) = self.header("x-death") else { return as_text(self.header(ROUTING_KEY_HEADER)?) };
+
+        let oldest = deaths.as_array()?.as_slice().last()?.as_field_table()?;
+        as_text(oldest.inner().get("routing-keys")?.as_array()?.as_slice().first()?)
+    }
+
     /// A copy for an error queue, with the reason in the header `hub-error`. It has no `expiration`, which
     /// would delete it there, and no `user_id`, which the broker takes only from that user.
     pub fn to_error(&self, queue: &ShortText, reason: &str) -> Publication {
@@ -104,6 +145,8 @@ impl Delivery {
         let mut headers = old.headers().as_ref().map(|headers| headers.inner().clone()).unwrap_or_default();
         headers.retain(|name, _| !ROUTING_HEADERS.contains(&name.as_str()));
         headers.insert("hub-error".into(), AMQPValue::LongString(reason.into()));
+        let routing_key = self.first_routing_key().unwrap_or_else(|| self.0.routing_key.as_str());
+        headers.insert(ROUTING_KEY_HEADER.into(), AMQPValue::LongString(routing_key.into()));
         for value in headers.values_mut() {
             if let Some(text) = as_text(value).filter(|text| text.len() > MAX_ERROR_HEADER_BYTES) {
                 let (start, _) = text.split_at(text.floor_char_boundary(MAX_ERROR_HEADER_BYTES));
@@ -135,6 +178,7 @@ impl Delivery {
             routing_key: queue.0.clone(),
             properties: new,
             body: self.0.data.clone(),
+            is_mandatory: true,
         }
     }
 }
@@ -146,36 +190,79 @@ pub struct Publication {
     pub(super) routing_key: ShortString,
     pub(super) properties: BasicProperties,
     pub(super) body: Vec<u8>,
+    /// Whether the broker returns it if no queue takes it.
+    pub(super) is_mandatory: bool,
 }
 
 impl Publication {
-    /// A message whose body is JSON.
-    pub fn json(exchange: &ShortText, message: &AmqpMessage<'_>) -> Result<Self, TooLong> {
+    /// `typed_headers` replace the message's headers of the same names.
+    pub fn new(
+        exchange: &ShortText,
+        message: &AmqpMessage<'_>,
+        typed_headers: &BTreeMap<&str, Value>,
+    ) -> Result<Self, TooLong> {
         let mut headers = FieldTable::default();
         for (name, value) in message.headers.iter().filter(|(name, _)| !ROUTING_HEADERS.contains(name)) {
             headers.insert(short(name, "header's name")?, AMQPValue::LongString((*value).into()));
         }
+        for (name, value) in typed_headers.iter().filter(|(name, _)| !ROUTING_HEADERS.contains(name)) {
+            headers.insert(short(name, "header's name")?, header_value(value)?);
+        }
 
-        let optional = |text: Option<&str>, what| text.map(|text| short(text, what)).transpose();
-        let mut properties = BasicProperties::default()
-            .with_delivery_mode(PERSISTENT)
-            .with_content_type("application/json".into())
-            .with_headers(headers);
-        properties = with(properties, BasicProperties::with_message_id, optional(message.id, "message id")?);
-        properties = with(properties, BasicProperties::with_type, optional(message.message_type, "type")?);
-        properties = with(
-            properties,
-            BasicProperties::with_correlation_id,
-            optional(message.correlation_id, "correlation id")?,
-        );
+        let mut properties = BasicProperties::default().with_delivery_mode(PERSISTENT).with_headers(headers);
+        let texts: [(fn(_, _) -> _, _, _); 6] = [
+            (BasicProperties::with_message_id, message.id, "message id"),
+            (BasicProperties::with_type, message.message_type, "type"),
+            (BasicProperties::with_correlation_id, message.correlation_id, "correlation id"),
+            (BasicProperties::with_reply_to, message.reply_to, "reply_to"),
+            (BasicProperties::with_content_type, message.content_type, "content type"),
+            (BasicProperties::with_expiration, message.expiration, "expiration"),
+        ];
+        for (set, text, what) in texts {
+            properties = with(properties, set, text.map(|text| short(text, what)).transpose()?);
+        }
 
         Ok(Self {
             exchange: exchange.0.clone(),
             routing_key: short(message.routing_key, "routing key")?,
             properties,
             body: message.body.to_vec(),
+            is_mandatory: true,
         })
     }
+
+    /// A reply, whose routing key is the request's `reply_to`. It is not mandatory: its caller may be gone,
+    /// and RabbitMQ returns a direct reply even if it has delivered it.
+    pub fn reply(message: &AmqpMessage<'_>) -> Result<Self, TooLong> {
+        let default_exchange = ShortText(ShortString::default());
+        Ok(Self { is_mandatory: false, ..Self::new(&default_exchange, message, &BTreeMap::new())? })
+    }
+}
+
+fn header_value(json: &Value) -> Result<AMQPValue, TooLong> {
+    Ok(match json {
+        Value::Null => AMQPValue::Void,
+        Value::Bool(flag) => AMQPValue::Boolean(*flag),
+        Value::Number(number) => match number.as_i64() {
+            Some(whole) => AMQPValue::LongLongInt(whole),
+            None => AMQPValue::Double(number.as_f64().unwrap_or_default()),
+        },
+        Value::String(text) => AMQPValue::LongString(text.as_str().into()),
+        Value::Array(items) => {
+            AMQPValue::FieldArray(items.iter().map(header_value).collect::<Result<Vec<_>, _>>()?.into())
+        }
+        Value::Object(fields) => {
+            let mut table = FieldTable::default();
+            for (name, value) in fields {
+                table.insert(short(name, "header's name")?, header_value(value)?);
+            }
+            AMQPValue::FieldTable(table)
+        }
+    })
+}
+
+fn non_empty(property: Option<&ShortString>) -> Option<&str> {
+    property.map(ShortString::as_str).filter(|text| !text.is_empty())
 }
 
 fn with<T>(

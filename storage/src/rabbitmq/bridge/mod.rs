@@ -9,7 +9,7 @@ mod queue_check;
 mod session;
 
 pub use consumer::Consumer;
-pub use message::{AmqpMessage, Delivery, Publication, ShortText, TooLong};
+pub use message::{AmqpMessage, DIRECT_REPLY_TO, Delivery, Publication, ShortText, TooLong};
 pub use publisher::{NotPublished, Publisher};
 pub use queue_check::{LossyQueue, QueueVerdict};
 pub use session::{Endpoint, Session};

@@ -1,13 +1,16 @@
-//! Publishes as `mandatory`, and waits for the broker's confirms.
+//! Publishes messages, waits for the broker's confirms, and receives direct replies.
 
 use std::collections::HashSet;
 
-use futures::future::try_join_all;
-use lapin::options::BasicPublishOptions;
+use futures::future::{ready, try_join_all};
+use futures::{Stream, StreamExt as _};
+use lapin::options::{BasicConsumeOptions, BasicPublishOptions};
+use lapin::types::FieldTable;
 use lapin::{Channel, Confirmation};
 
-use super::Publication;
+use super::{DIRECT_REPLY_TO, Delivery, Publication};
 use crate::rabbitmq::Error;
+use crate::rabbitmq::connection::with_timeout;
 
 /// Why the broker has not taken a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,6 +30,16 @@ impl Publisher {
     /// Whether it can still be used.
     pub fn is_open(&self) -> bool {
         self.0.status().connected()
+    }
+
+    /// The replies to the messages that it publishes with [`DIRECT_REPLY_TO`] from now on. They need no ack.
+    /// The stream ends when the channel closes.
+    pub async fn consume_replies(&self) -> Result<impl Stream<Item = Delivery> + Unpin + use<>, Error> {
+        let options = BasicConsumeOptions { no_ack: true, ..BasicConsumeOptions::default() };
+        let consume = self.0.basic_consume(DIRECT_REPLY_TO.into(), "".into(), options, FieldTable::default());
+
+        let deliveries = with_timeout("consume replies", consume).await?;
+        Ok(deliveries.scan((), |(), delivery| ready(delivery.ok().map(Delivery))))
     }
 
     /// Publishes messages in any order, and returns the result of each. Those with the same id count as
@@ -62,10 +75,10 @@ impl Publisher {
     }
 
     async fn confirmed(&self, publication: &Publication) -> lapin::Result<Confirmation> {
-        let Publication { exchange, routing_key, properties, body } = publication;
-        let mandatory = BasicPublishOptions { mandatory: true, immediate: false };
+        let Publication { exchange, routing_key, properties, body, is_mandatory } = publication;
+        let options = BasicPublishOptions { mandatory: *is_mandatory, immediate: false };
         self.0
-            .basic_publish(exchange.clone(), routing_key.clone(), mandatory, body, properties.clone())
+            .basic_publish(exchange.clone(), routing_key.clone(), options, body, properties.clone())
             .await?
             .await
     }

@@ -1,14 +1,18 @@
 //! One connection to the applications' broker. It does not reconnect: the bridge opens a new one.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use futures::StreamExt as _;
 use lapin::options::{
     BasicConsumeOptions, BasicQosOptions, ConfirmSelectOptions, ExchangeDeclareOptions, QueueDeclareOptions,
 };
-use lapin::types::FieldTable;
+use lapin::types::{AMQPValue, FieldTable};
 use lapin::uri::AMQPUri;
 use lapin::{Channel, Connection, ExchangeKind, Queue};
+use secrecy::{ExposeSecret as _, SecretString};
 
 use super::escape::escaping;
+use super::message::STREAM_OFFSET;
 use super::queue_check::{QueueCheck, QueueVerdict};
 use super::{Consumer, Publisher, ShortText};
 use crate::ServerUrl;
@@ -21,27 +25,61 @@ use crate::rabbitmq::options::parse_uri;
 /// for a missing queue.
 const MAX_QUOTED_BYTES: usize = 200;
 
-/// Where the broker is.
+/// Where the broker is: the URLs of one or more of its nodes.
 pub struct Endpoint {
-    url: ServerUrl,
+    urls: ServerUrl,
     authorities: Option<String>,
+    /// The position of the node that has last accepted a connection.
+    preferred: AtomicUsize,
 }
 
 impl Endpoint {
     /// With `authorities` (PEM), certificates that one of them has signed are also accepted.
-    pub fn new(url: ServerUrl, authorities: Option<String>) -> Result<Self, Error> {
-        parse_uri(&url)?;
-        Ok(Self { url, authorities })
+    pub fn new(urls: ServerUrl, authorities: Option<String>) -> Result<Self, Error> {
+        parse_uris(urls.get().expose_secret())?;
+        Ok(Self { urls, authorities, preferred: AtomicUsize::new(0) })
     }
 
-    /// Opens a connection with this name. A refused login reads the URL's file again for the next call.
+    /// Opens a connection with this name, at the first node that accepts it. A refused login reads the URL's
+    /// file again for the next call.
     pub async fn connect(&self, name: String) -> Result<Session, Error> {
-        let opened =
-            connection::connect(parse_uri(&self.url)?, self.authorities.clone(), name, escaping).await;
-        if matches!(opened, Err(Error::Credentials(_) | Error::VirtualHost(_))) {
-            self.url.reload(|url| url.parse::<AMQPUri>().ok()).await;
+        let mut uris: Vec<_> = parse_uris(self.urls.get().expose_secret())?.into_iter().enumerate().collect();
+        let preferred = self.preferred.load(Ordering::Relaxed);
+        uris.sort_by_key(|(position, _)| *position < preferred);
+
+        let mut failure = Error::Url("it is empty".to_owned());
+        for (position, uri) in uris {
+            match connection::connect(uri, self.authorities.clone(), name.clone(), escaping).await {
+                Ok(connection) => {
+                    self.preferred.store(position, Ordering::Relaxed);
+                    return Ok(Session(connection));
+                }
+                // A refusal says more than a node that is down.
+                Err(_) if is_refused_login(&failure) => {}
+                Err(error) => failure = error,
+            }
         }
-        opened.map(Session)
+
+        if is_refused_login(&failure) {
+            self.urls.reload(|text| parse_uris(text).ok()).await;
+        }
+        Err(failure)
+    }
+
+    /// Whether a queue is a stream, which alone accepts a consumer with an offset. That needs no permission
+    /// to configure it. It has a connection of its own, like [`Self::check_queue`].
+    pub async fn is_stream(&self, queue: &ShortText) -> Result<bool, Error> {
+        let mut offset = FieldTable::default();
+        offset.insert(STREAM_OFFSET.into(), AMQPValue::LongString("next".into()));
+
+        let session = self.connect("message-hub bridge: stream check".to_owned()).await?;
+        let accepted = session.consume_with(queue, 1, offset).await.map(drop);
+        session.close().await;
+
+        match accepted {
+            Err(error) if error.refusal_text().is_some() || error.is_internal_error() => Ok(false),
+            accepted => accepted.map(|()| true),
+        }
     }
 
     /// Checks whether an existing queue would lose messages. Changes nothing, but the broker logs each
@@ -72,8 +110,9 @@ impl Endpoint {
     /// and closes the connection with an internal error if it quotes a non-ASCII name. With very long names,
     /// so does the error for a free lock.
     pub fn needs_lock_check(&self, name: &ShortText) -> Result<bool, Error> {
-        let quoted = parse_uri(&self.url)?.vhost + name.as_str();
-        Ok(!quoted.is_ascii() && quoted.len() <= MAX_QUOTED_BYTES)
+        let mut quoted =
+            parse_uris(self.urls.get().expose_secret())?.into_iter().map(|uri| uri.vhost + name.as_str());
+        Ok(quoted.any(|quoted| !quoted.is_ascii() && quoted.len() <= MAX_QUOTED_BYTES))
     }
 
     /// Whether somebody has a lock. Asks on a connection of its own, and does not take the lock: the broker
@@ -184,15 +223,20 @@ impl Session {
 
     /// Begins to consume, with at most `prefetch` messages that are not acked.
     pub async fn consume(&self, queue: &ShortText, prefetch: u16) -> Result<Consumer, Error> {
+        self.consume_with(queue, prefetch, FieldTable::default()).await
+    }
+
+    async fn consume_with(
+        &self,
+        queue: &ShortText,
+        prefetch: u16,
+        arguments: FieldTable,
+    ) -> Result<Consumer, Error> {
         let channel = channel(&self.0).await?;
         with_timeout("set the prefetch", channel.basic_qos(prefetch, BasicQosOptions::default())).await?;
 
-        let consume = channel.basic_consume(
-            queue.0.clone(),
-            "".into(),
-            BasicConsumeOptions::default(),
-            FieldTable::default(),
-        );
+        let consume =
+            channel.basic_consume(queue.0.clone(), "".into(), BasicConsumeOptions::default(), arguments);
         let deliveries = with_timeout("consume a queue", consume).await?.fuse();
         Ok(Consumer { channel, deliveries, queue: queue.clone(), failure: None })
     }
@@ -208,4 +252,45 @@ impl Session {
 pub(super) async fn find_queue(channel: &Channel, queue: &ShortText) -> Result<Queue, Error> {
     let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
     with_timeout("find a queue", channel.queue_declare(queue.0.clone(), passive, FieldTable::default())).await
+}
+
+/// A password may have a comma, so one separates URLs only before a scheme.
+fn parse_uris(text: &str) -> Result<Vec<AMQPUri>, Error> {
+    let is_separator = |sign: char| matches!(sign, ',' | ';') || sign.is_whitespace();
+    let mut starts: Vec<_> = (text.match_indices("amqp://").chain(text.match_indices("amqps://")))
+        .map(|(start, _)| start)
+        .filter(|start| text.split_at(*start).0.ends_with(is_separator))
+        .chain([0])
+        .collect();
+    starts.sort_unstable();
+
+    let mut uris = Vec::new();
+    let mut rest = text;
+    for start in starts.into_iter().rev() {
+        let (before, url) = rest.split_at(start);
+        uris.insert(0, parse_uri(&SecretString::from(url).into())?);
+        rest = before.trim_end_matches(is_separator);
+    }
+    Ok(uris)
+}
+
+const fn is_refused_login(error: &Error) -> bool {
+    matches!(error, Error::Credentials(_) | Error::VirtualHost(_))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_urls_is_split_between_them_and_not_within_a_password() {
+        let uris = parse_uris("amqp://u:a,b;c@one/shop, amqps://two:5000;amqp://three\namqp://four").unwrap();
+
+        assert_eq!(
+            Vec::from_iter(uris.iter().map(|uri| &uri.authority.host)),
+            ["one", "two", "three", "four"]
+        );
+        assert_eq!((&*uris[0].authority.userinfo.password, &*uris[0].vhost), ("a,b;c", "shop"));
+        assert!(parse_uris("amqp://one:5672,two:5672").is_err());
+    }
 }

@@ -1,0 +1,141 @@
+//! The messages that a route has published as requests. Each keeps its lease until its reply arrives, and is
+//! acked with that reply. Without one, the hub retries it under the same id.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::future::pending;
+
+use futures::channel::oneshot;
+use futures::{Stream, StreamExt as _};
+use hub_storage::rabbitmq::bridge::Delivery;
+use hub_types::consumer::AttemptAck;
+use message_hub_client::ReceivedMessage;
+use serde_json::value::{RawValue, to_raw_value};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::convert::{ContentType, ConvertError, Reply, ReplyMapping};
+use super::leases::{EXTEND_INTERVAL, Leases};
+use super::supervisor::{RouteError, Supervisor};
+
+/// The timeout of a request also runs in the queue, so more would only time out behind a slow consumer.
+const MAX_OPEN: usize = 100;
+/// The largest reply that the hub keeps.
+const MAX_REPLY_BYTES: usize = 64 << 10;
+
+pub(super) type ReplyReceiver = oneshot::Receiver<Result<Reply, ConvertError>>;
+
+pub(super) struct Requests<'a> {
+    supervisor: &'a Supervisor<'a>,
+    mapping: &'a ReplyMapping,
+    content_type: Option<&'a ContentType>,
+    /// By correlation id.
+    open: RefCell<HashMap<String, oneshot::Sender<Result<Reply, ConvertError>>>>,
+    ended: Notify,
+}
+
+impl<'a> Requests<'a> {
+    pub(super) fn new(
+        supervisor: &'a Supervisor<'a>,
+        mapping: &'a ReplyMapping,
+        content_type: Option<&'a ContentType>,
+    ) -> Self {
+        Self { supervisor, mapping, content_type, open: RefCell::default(), ended: Notify::new() }
+    }
+
+    /// Waits until further requests may be opened, and returns how many.
+    pub(super) async fn free_slots(&self) -> u32 {
+        loop {
+            self.open.borrow_mut().retain(|_, sender| !sender.is_canceled());
+            let free = MAX_OPEN.saturating_sub(self.open.borrow().len());
+            if free > 0 {
+                return u32::try_from(free).unwrap_or(u32::MAX);
+            }
+            self.ended.notified().await;
+        }
+    }
+
+    /// Call this before the message is published, because its reply can overtake the broker's confirm.
+    pub(super) fn open(&self, message: &ReceivedMessage<'_>) -> ReplyReceiver {
+        let (sender, receiver) = oneshot::channel();
+        self.open.borrow_mut().insert(message.id.to_string(), sender);
+        receiver
+    }
+
+    /// Passes each reply to its request. When the channel closes, no open request can get its reply.
+    pub(super) async fn dispatch(&self, mut replies: impl Stream<Item = Delivery> + Unpin) -> Infallible {
+        while let Some(delivery) = replies.next().await {
+            let message = delivery.message();
+            let Some(reply) = self.mapping.read(&message, self.content_type).transpose() else { continue };
+
+            // A late reply finds no request.
+            if let Some(sender) = message.correlation_id.and_then(|id| self.open.borrow_mut().remove(id)) {
+                drop(sender.send(reply));
+            }
+        }
+
+        self.open.borrow_mut().clear();
+        pending().await
+    }
+
+    /// Waits for the reply to a confirmed request, and ends its lease.
+    pub(super) async fn complete(&self, message: ReceivedMessage<'_>, receiver: ReplyReceiver) {
+        let leases = Leases(self.supervisor);
+        let keep_lease = async {
+            loop {
+                sleep(EXTEND_INTERVAL).await;
+                if let Err(error) = leases.extend(&message).await {
+                    self.supervisor.record_failure(&error);
+                }
+            }
+        };
+        let outcome = tokio::select! {
+            outcome = timeout(self.mapping.timeout(), receiver) => outcome,
+            never = keep_lease => never,
+        };
+        self.ended.notify_one();
+
+        let result = match outcome {
+            Ok(Ok(Ok(Reply::Result(reply)))) if reply.get().len() > MAX_REPLY_BYTES => {
+                self.ack_without_reply(&message, "the reply has more than 64 KiB").await
+            }
+            Ok(Ok(Ok(Reply::Result(reply)))) => self.ack(&message, &reply, false).await,
+            Ok(Ok(Ok(Reply::Error(reason)))) => leases.reject(&message, &reason).await,
+            Ok(Ok(Err(error))) => {
+                self.ack_without_reply(&message, &format!("the reply cannot be read: {error}")).await
+            }
+            Ok(Err(oneshot::Canceled)) => {
+                self.retry(&message, "the connection to the broker was lost before the reply").await
+            }
+            Err(_) => {
+                let seconds = self.mapping.timeout().as_secs();
+                self.retry(&message, &format!("no reply within the route's {seconds} seconds")).await
+            }
+        };
+        if let Err(error) = result {
+            self.supervisor.record_failure(&error);
+        }
+    }
+
+    /// The service has done its work, so a retry would double it.
+    async fn ack_without_reply(&self, message: &ReceivedMessage<'_>, reason: &str) -> Result<(), RouteError> {
+        self.supervisor.monitor.record_refusal(&format!("message {}: {reason}", message.id));
+        self.ack(message, &to_raw_value(reason)?, true).await
+    }
+
+    async fn ack(
+        &self,
+        message: &ReceivedMessage<'_>,
+        reply: &RawValue,
+        reply_dropped: bool,
+    ) -> Result<(), RouteError> {
+        let ack = AttemptAck { attempt: Some(message.attempt), reply: Some(reply), reply_dropped };
+        Leases(self.supervisor).change(message, "ack", &ack).await
+    }
+
+    async fn retry(&self, message: &ReceivedMessage<'_>, reason: &str) -> Result<(), RouteError> {
+        self.supervisor.monitor.record_refusal(&format!("message {}: {reason}", message.id));
+        Leases(self.supervisor).nack(message, reason).await
+    }
+}
