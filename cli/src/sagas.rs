@@ -482,7 +482,7 @@ fn show(output: Output, response: &Answer) -> Result<(), Failure> {
             output::note(&format!("to see each attempt and response: message-hub messages get {message}"));
         }
         output::note(&format!(
-            "if you settle the step by hand: message-hub sagas resolve {id} --outcome done --note TEXT"
+            "if you settle the step by hand, an operator runs: message-hub sagas resolve {id} --outcome done --note TEXT"
         ));
     }
     Ok(())

@@ -1,4 +1,7 @@
-"""Measures `message-hub bridge`: `python bench_bridge.py BROKER_URL LENGTH...`, such as 10000 100000."""
+"""Measures `message-hub bridge`: `python bench_bridge.py BROKER_URL LENGTH...`, such as 10000 100000.
+
+CONTENT_BYTES sets the size of each message.
+"""
 
 import json
 import os
@@ -15,8 +18,8 @@ import pika
 
 from message_hub.testing import HubServer
 
-CONTENT = "x" * 256
-SEND_BATCH = 1000
+CONTENT = "x" * int(os.environ.get("CONTENT_BYTES", "256"))
+SEND_BATCH = min(1000, (4 << 20) // len(CONTENT))
 RECEIVE_BATCH = 100
 CLIENTS = 4
 # The default limit of a service's backlog.

@@ -7,6 +7,7 @@ const REFRESH_MS = 2000;
 const RESEND_MS = 5000;
 
 const offline = document.getElementById("offline");
+const sessionEnded = document.getElementById("session-ended");
 let tag = "";
 
 /**
@@ -120,6 +121,11 @@ function update(html) {
   }
 }
 
+function hasUnsentInput() {
+  const fields = [...document.querySelectorAll("input"), ...document.querySelectorAll("textarea")];
+  return fields.some((field) => field.type !== "checkbox" && field.checkVisibility() && field.value !== field.defaultValue);
+}
+
 /** Asks whether the page has changed. */
 async function refresh() {
   if (document.hidden || document.querySelector("[data-live]") === null) return;
@@ -128,10 +134,12 @@ async function refresh() {
     const headers = tag ? { "If-None-Match": tag } : undefined;
     const response = await fetch(location.href, { headers, signal: AbortSignal.timeout(10_000) });
     if (response.redirected) {
-      // The session has ended.
-      location.reload();
+      // The session has ended. A reload signs in again, but would lose what the reader has typed.
+      if (!hasUnsentInput()) location.reload();
+      else if (sessionEnded) sessionEnded.hidden = false;
       return;
     }
+    if (sessionEnded) sessionEnded.hidden = true;
     if (response.ok) {
       tag = response.headers.get("ETag") ?? "";
       update(await response.text());

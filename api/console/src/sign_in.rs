@@ -41,6 +41,17 @@ pub(crate) fn failure_page(request: &PageRequest, then: &str, problem: &Problem)
     page(request, problem.status, context! { then, problem => Value::from_serialize(&problem.body) })
 }
 
+/// The same after a sign-in at the provider. If the command line has begun that, another try ends there, too.
+pub(crate) fn sso_failure_page(
+    request: &PageRequest,
+    start: &Params,
+    then: &str,
+    problem: &Problem,
+) -> Response {
+    let login = start.select(&["challenge", "port"], &[]);
+    page(request, problem.status, context! { then, login, problem => Value::from_serialize(&problem.body) })
+}
+
 fn page(request: &PageRequest, status: StatusCode, data: Value) -> Response {
     render(request, status, Value::UNDEFINED, Page::plain("sign_in.html", "Sign in", data))
 }

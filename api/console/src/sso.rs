@@ -101,7 +101,7 @@ pub(crate) async fn start(State(console): State<Arc<Console>>, parts: Parts) -> 
 
     redirect_to_provider(&request, then)
         .await
-        .unwrap_or_else(|problem| sign_in::failure_page(&request, then, &problem))
+        .unwrap_or_else(|problem| sign_in::sso_failure_page(&request, request.query(), then, &problem))
 }
 
 async fn redirect_to_provider(request: &PageRequest, then: &str) -> Result<Response, Problem> {
@@ -130,7 +130,7 @@ pub(crate) async fn callback(State(console): State<Arc<Console>>, parts: Parts) 
     let then = redirect_target(stored.get("then"));
     let response = finish(&request, attempt, &stored, then)
         .await
-        .unwrap_or_else(|problem| sign_in::failure_page(&request, then, &problem));
+        .unwrap_or_else(|problem| sign_in::sso_failure_page(&request, &stored, then, &problem));
     (AppendHeaders([(SET_COOKIE, removal)]), response).into_response()
 }
 

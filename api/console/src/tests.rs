@@ -199,7 +199,7 @@ fn the_overview_links_only_what_the_token_opens() {
     let api = api_with_scopes(None, &["services:read"])
         .route("/api/v1/overview", get(move || async move { Json(overview) }));
     let text = page(api, "/ui").replace("&#x2f;", "/");
-    let (_, content) = text.split_once("<main").unwrap();
+    let (content, _) = text.split_once("<main").unwrap().1.split_once("</main>").unwrap();
     let links: Vec<&str> =
         content.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     assert_eq!(links, ["/ui/cluster", "/ui/services"]);

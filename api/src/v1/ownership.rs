@@ -152,6 +152,16 @@ impl Caller {
         }
     }
 
+    /// Whether it is a manager who must leave the repair of this service to another team.
+    pub(super) fn depends_on_other_team(&self, service: &ServiceName) -> bool {
+        self.is_manager_only() && !self.0.manages(service)
+    }
+
+    /// Whether it is a manager, and no operator.
+    pub(super) fn is_manager_only(&self) -> bool {
+        self.is_manager() && !self.0.has_scope(Scope::MessagesAdmin) && !self.0.has_scope(Scope::ClusterAdmin)
+    }
+
     pub(super) fn can_see_job(&self, job: &Job) -> bool {
         self.0.has_scope(Scope::MessagesAdmin) || self.may_run(&job.spec) || self.has_started(job)
     }

@@ -352,6 +352,20 @@ async fn a_stuck_saga_is_in_the_overview_of_its_own_managers_only() {
     }
 }
 
+#[tokio::test]
+async fn a_manager_is_offered_the_replay_of_a_stuck_saga_only_at_its_own_service() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let id = at_pivot(&harness).await;
+    advance(&harness, id, Outcome::Failed).await;
+    let stuck = saga(&harness, id);
+    let replay = format!("message-hub dead-letters replay {}", stuck.current.message);
+
+    for (service, action) in [(stuck.step().unwrap().target.as_str(), json!(replay)), ("shop", Value::Null)] {
+        let call = Call::get(&format!("/api/v1/sagas/{id}")).token(&manager_of(service));
+        assert_eq!(harness.call(call).await.expect(200).json()["waiting_for"]["action"], action, "{service}");
+    }
+}
+
 /// Lets `printer` receive the action of `pay`, and returns a call to one of its routes.
 async fn receive_action(harness: &Harness, id: SagaId) -> impl Fn(&str, Value) -> Call {
     let (fakes, printer) = (&harness.fakes, token("printer", &[Scope::MessagesReceive]));

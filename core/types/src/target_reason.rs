@@ -21,7 +21,7 @@ const FIELDS: [&str; 8] =
 pub fn from_response(response: &str) -> Option<String> {
     let text = match serde_json::from_str::<Value>(response) {
         Ok(json) => from_json(&json).unwrap_or_else(|| response.to_owned()),
-        Err(_) if response.trim_start().starts_with('<') => html_title(response)?.to_owned(),
+        Err(_) if response.trim_start().starts_with('<') => from_html(response)?,
         Err(_) => response.to_owned(),
     };
 
@@ -76,9 +76,15 @@ fn from_json(json: &Value) -> Option<String> {
     }
 }
 
-fn html_title(page: &str) -> Option<&str> {
-    let (_, rest) = page.split_once("<title>")?;
-    rest.split('<').next()
+fn from_html(page: &str) -> Option<String> {
+    const ENTITIES: [(&str, &str); 5] =
+        [("&#39;", "'"), ("&quot;", "\""), ("&lt;", "<"), ("&gt;", ">"), ("&amp;", "&")];
+    let text_after = |tag: &str| page.split_once(tag)?.1.split('<').next();
+
+    // Express gives all its error pages this title, and begins their stack trace with the message.
+    let title = text_after("<title>")?;
+    let text = if title == "Error" { text_after("<pre>").unwrap_or(title) } else { title };
+    Some(ENTITIES.iter().fold(text.to_owned(), |text, (entity, sign)| text.replace(entity, sign)))
 }
 
 #[cfg(test)]
@@ -95,6 +101,10 @@ mod tests {
             (r#"{"detail": [{"loc": ["body", "name"], "msg": "Field required"}]}"#, "name: Field required"),
             (r#"{"code": 7}"#, r#"{"code": 7}"#),
             ("<html><head><title>502 Bad Gateway</title>", "502 Bad Gateway"),
+            (
+                "<title>Error</title><pre>Error: no &#39;zip&#39;<br> &nbsp;at app.js:7</pre>",
+                "Error: no 'zip'",
+            ),
             ("no such\r\n\tpage\0", "no such page"),
         ] {
             assert_eq!(from_response(response).as_deref(), Some(reason), "{response}");

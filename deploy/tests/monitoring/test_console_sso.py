@@ -99,6 +99,16 @@ def test_an_open_page_outlives_its_session(browser: Browser, tmp_path: Path) -> 
         expect(page.locator(".who")).to_contain_text("ada@example.com")
 
 
+def test_the_end_of_a_session_keeps_what_was_typed(browser: Browser, site: Site) -> None:
+    page = signed_in(browser, site, "ada")
+    page.get_by_role("searchbox").fill("order-17")
+
+    page.context.clear_cookies(name="message-hub-session")
+
+    expect(page.locator("#session-ended")).to_be_visible(timeout=60_000)
+    expect(page.get_by_role("searchbox")).to_have_value("order-17")
+
+
 def test_a_person_without_a_grant_is_told_which_groups_came(browser: Browser, site: Site) -> None:
     page = opened(browser, site.address)
     go_to_provider(page)

@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from hub import PROGRAM, get
-from sso import Site, log_in, running
+from sso import Site, go_to_provider, log_in, running
 
 
 @pytest.fixture(scope="module")
@@ -76,6 +76,20 @@ def test_a_pasted_code_logs_in_until_a_revocation(browser: Browser, site: Site, 
         f"log in again: message-hub login --url http://{site.address}"
         in run(tmp_path, site.address, "whoami").stderr
     )
+
+
+def test_a_second_try_after_a_refusal_finishes_the_login(
+    browser: Browser, site: Site, tmp_path: Path
+) -> None:
+    with logging_in(browser, site, tmp_path, "newcomer") as (login, page):
+        expect(page.locator("body")).to_contain_text("still waits")
+
+        # The provider would sign the same person in again.
+        page.context.clear_cookies()
+        go_to_provider(page)
+        log_in(page, "ada")
+        page.get_by_role("link", name="Log in").click()
+        assert "as ada@example.com" in login.communicate(timeout=60)[1]
 
 
 def test_the_code_of_another_login_is_not_taken(browser: Browser, site: Site, tmp_path: Path) -> None:

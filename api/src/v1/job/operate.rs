@@ -139,7 +139,14 @@ async fn authorize_repair(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Result<
         Problem::new(code::SCOPE, detail).required_scope(Scope::MessagesAdmin)
     };
     if spec.selector.ids.is_empty() && !caller.may_run(spec) {
-        return Err(refusal());
+        return Err(match &spec.selector.target {
+            Some(target) if caller.depends_on_other_team(target) => {
+                let detail =
+                    format!("the token does not manage {target}, so only that service's manager can do this");
+                Problem::new(code::SCOPE, detail).required_scope(Scope::MessagesAdmin)
+            }
+            _ => refusal(),
+        });
     }
 
     let deadline = hub.long_deadline();

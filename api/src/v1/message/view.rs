@@ -9,10 +9,11 @@ use axum::response::{IntoResponse, Response};
 use hub_core::control::State;
 use hub_core::hold::{NEVER_RELEASED, RELEASE_UNKNOWN};
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Record, Status};
+use hub_core::message::{Message, Record, Status};
 use hub_core::port::Consistency;
 use hub_core::topic::copies_of;
 use hub_core::trace::TraceContext;
+use hub_types::command;
 use hub_types::message::{AttemptView, CopyView, MessageOutcomeView, MessagePage, MessageView, WaitingFor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -206,11 +207,20 @@ pub(super) fn message_response(
     let view = message_view(caller, state, record, true).map_err(|error| corrupt_message(&error))?;
     let held_back_by = held_back_by.map(Cow::Borrowed);
     let waiting_for = waiting_for.map(|wait| {
-        if wait.action.is_none() && needs_correction(record) {
-            wait.action(correction_command(&view))
-        } else {
-            wait
-        }
+        let Message { id, sender, target, .. } = &record.message;
+        let action = match wait.action {
+            Some(action) if record.message.saga().is_some() && record.status == Status::DeadLetter => {
+                Some(action)
+            }
+            // The commands would be refused.
+            _ if caller.depends_on_other_team(target) && !caller.0.may_send_as(sender) => None,
+            None if needs_correction(record) && caller.is_manager_only() && !caller.0.may_send_as(sender) => {
+                Some(command::dead_letters_replay(id))
+            }
+            None if needs_correction(record) => Some(correction_command(&view)),
+            action => action,
+        };
+        WaitingFor { action, ..wait }
     });
     Ok(json_response(&MessageView { held_back_by, waiting_for, ..view }, consistency))
 }

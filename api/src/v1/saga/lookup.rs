@@ -13,7 +13,8 @@ use hub_core::control::{Reply, SagaArchive, State};
 use hub_core::error::code;
 use hub_core::id::{SagaId, ServiceName};
 use hub_core::port::Consistency;
-use hub_core::saga::{Refused, Saga, Sagas};
+use hub_core::saga::{Refused, Saga, Sagas, StuckReason};
+use hub_types::command;
 
 use super::input::SagaKey;
 use super::rights::{is_visible, sees_contents};
@@ -24,6 +25,7 @@ use crate::long_poll::LongPoll;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, ChangeResult, set_revision_headers, unexpected_reply};
+use crate::v1::message::WaitingFor;
 use crate::v1::target_reason::append_target_reason;
 
 /// Only for a step that takes longer is its message read, so that a start costs no read of the store.
@@ -217,9 +219,24 @@ impl FoundSaga {
             append_target_reason(hub, caller, self.saga.current.message, &mut wait.explanation).await;
         }
 
+        if let Some(wait) = view.waiting_for.as_mut().filter(|_| caller.is_manager_only()) {
+            wait.action = manager_action(caller, &self.saga, wait);
+        }
+
         let mut response = (status, Json(view)).into_response();
         set_revision_headers(hub, response.headers_mut(), self.revision, self.consistency);
         Ok(response)
+    }
+}
+
+/// The next step for a manager, who can neither retry a saga nor repair another team's service.
+fn manager_action(caller: &Caller, saga: &Saga, wait: &WaitingFor) -> Option<String> {
+    let is_foreign = caller.depends_on_other_team(&saga.step()?.target);
+    match saga.stuck_reason() {
+        Some(reason) if is_foreign || reason == StuckReason::Restored => None,
+        Some(_) => Some(command::dead_letters_replay(saga.current.message)),
+        None if is_foreign && !saga.is_waiting() => Some(command::messages_get(saga.current.message)),
+        None => wait.action.clone(),
     }
 }
 

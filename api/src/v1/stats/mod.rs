@@ -93,7 +93,7 @@ async fn stats(
     }
     let snapshot = Snapshot::read(&hub, range, service.clone()).await;
     let mut flows = flows::ranked(&snapshot, service.as_ref());
-    flows.retain(|flow| reach.includes(&flow.target));
+    flows.retain(|flow| reach.includes(&flow.target) || reach.includes(&flow.sender));
     let mut denials = flows::denials(&snapshot, service.as_ref());
     denials.retain(|count| reach.includes(&count.denial.target));
     let flows_total = flows.len();

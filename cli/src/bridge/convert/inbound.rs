@@ -86,7 +86,10 @@ pub(in crate::bridge) fn to_hub(
     let (map, fields) = (&route.map, Fields { message, body: &body });
     let id = fields.label(map.id.as_ref())?.or_else(|| message.id.map(String::from));
     let message_type = fields.label(map.message_type.as_ref())?.unwrap_or_else(|| usual_type(message, route));
-    let tenant = fields.label(map.tenant.as_ref().or(Some(&Source::optional_header(TENANT))))?;
+    let tenant = match fields.label(map.tenant.as_ref())? {
+        None => fields.label(Some(&Source::optional_header(TENANT)))?,
+        mapped => mapped,
+    };
     let mapped_content = map.content.as_ref().map(|source| fields.json(source)).transpose()?;
     let content = mapped_content.as_ref().map_or(&*body, |part| part.as_deref().unwrap_or(RawValue::NULL));
 
