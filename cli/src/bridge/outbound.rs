@@ -22,10 +22,13 @@ use super::requests::{ReplyReceiver, Requests};
 use super::routes::OutboundRoute;
 use super::supervisor::{RouteError, Supervisor};
 use crate::Failure;
+use crate::batch_policy::MAX_BATCH_BYTES;
 
 /// How many batches are on their way at a time.
 const WORKERS: usize = 4;
-const BATCH_SIZE: u32 = 100;
+const MAX_BATCH_SIZE: u32 = 100;
+/// Before any size is known.
+const FIRST_BATCH_SIZE: u32 = 4;
 /// How many messages of a batch are read from the hub at a time, for their expiry.
 const CONCURRENT_READS: usize = 16;
 
@@ -37,6 +40,8 @@ pub(super) struct Outbound<'a> {
     is_probing: Cell<bool>,
     /// Whether a worker has waited long for its confirms.
     is_late: Cell<bool>,
+    /// Follows the sizes of the last batch, so that large messages take little memory.
+    batch_size: Cell<u32>,
 }
 
 /// Where a route that waits for replies leaves its confirmed messages.
@@ -47,7 +52,13 @@ struct RequestQueue<'a> {
 
 impl<'a> Outbound<'a> {
     pub(super) const fn new(supervisor: Supervisor<'a>, route: OutboundRoute) -> Self {
-        Self { route, supervisor, is_probing: Cell::new(false), is_late: Cell::new(false) }
+        Self {
+            route,
+            supervisor,
+            is_probing: Cell::new(false),
+            is_late: Cell::new(false),
+            batch_size: Cell::new(FIRST_BATCH_SIZE),
+        }
     }
 
     pub(super) async fn run(&self) -> Result<(), Failure> {
@@ -133,10 +144,16 @@ impl<'a> Outbound<'a> {
     ) -> Result<Vec<ReceivedMessage<'static>>, RouteError> {
         let max = match queue {
             _ if self.is_probing.get() => 1,
-            Some(queue) => queue.requests.free_slots().await,
-            None => BATCH_SIZE,
+            Some(queue) => queue.requests.free_slots().await.min(self.batch_size.get()),
+            None => self.batch_size.get(),
         };
-        self.leases().receive(self.route.service.as_str(), max).await
+        let messages = self.leases().receive(self.route.service.as_str(), max).await?;
+
+        let bytes: usize = messages.iter().map(|message| message.content.get().len()).sum();
+        if let Some(fitting) = (MAX_BATCH_BYTES * messages.len()).checked_div(bytes) {
+            self.batch_size.set(u32::try_from(fitting).unwrap_or(u32::MAX).clamp(1, MAX_BATCH_SIZE));
+        }
+        Ok(messages)
     }
 
     /// Acks the messages that the route does not carry, and returns the others.
