@@ -47,7 +47,8 @@ func (r *Receiver) call(ctx context.Context, handler handler, message rawMessage
 	case handler.isOnce && held != nil:
 		return callUntilCompensating(ctx, handler, message, held)
 	case !handler.isOnce && step.Waits:
-		if err := r.prepareWaitingStep(ctx, step); err != nil {
+		var err error
+		if message.Saga, err = r.prepareWaitingStep(ctx, step); err != nil {
 			return nil, err
 		}
 	}
@@ -75,16 +76,17 @@ func callUntilCompensating(ctx context.Context, handler handler, message rawMess
 	return reply, err
 }
 
-// prepareWaitingStep does for a plain handler what HandleOnce does in its own transaction.
-func (r *Receiver) prepareWaitingStep(ctx context.Context, step *SagaStep) error {
+// prepareWaitingStep does for a plain handler what HandleOnce does in its own transaction. It returns the
+// step for the handler.
+func (r *Receiver) prepareWaitingStep(ctx context.Context, step *SagaStep) (*SagaStep, error) {
 	switch {
 	case r.database != nil && step.Phase == phaseCompensation:
 		return r.database.recordCompensation(ctx, step)
 	case r.database != nil:
-		return r.database.refuseIfCompensated(ctx, step)
+		return step, r.database.refuseIfCompensated(ctx, step)
 	case step.Phase == phaseCompensation && !r.hasWarned.Swap(true):
 		slog.WarnContext(ctx, "this receiver compensates a step that waits, but has no database to record that in, "+
 			"so Outbox.SignalSaga cannot tell that a signal is too late: set ReceiverConfig.Database")
 	}
-	return nil
+	return step, nil
 }

@@ -25,6 +25,20 @@ func decodeJSON(data []byte, value any) error {
 	return decoder.Decode(value)
 }
 
+// canonicalJSON sorts the fields of all objects, so that their order does not make two values differ.
+func canonicalJSON(value any) ([]byte, error) {
+	encoded, err := encodeJSON(value)
+	if err != nil {
+		return nil, err
+	}
+
+	var untyped any
+	if err := decodeJSON(encoded, &untyped); err != nil {
+		return nil, err
+	}
+	return encodeJSON(untyped)
+}
+
 // nestingDepth counts the levels of arrays and objects in valid JSON.
 func nestingDepth(encoded []byte) int {
 	decoder := json.NewDecoder(bytes.NewReader(encoded))

@@ -37,6 +37,9 @@ type Envelope struct {
 }
 
 // A SagaStep is the step that a message does or undoes.
+//
+// Signals has those that reached the hub in time. With [ReceiverConfig.Database], a compensation also has the
+// one that [Outbox.SignalSaga] has accepted for its own step, by the saga's ID and in that database.
 type SagaStep struct {
 	ID      string                     `json:"id"` // of the saga
 	Step    string                     `json:"step"`

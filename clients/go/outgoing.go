@@ -84,9 +84,13 @@ func (o Outbox) StartSaga(ctx context.Context, saga Saga, options ...Option) err
 
 // SignalSaga adds the signal that ends the wait of a step. Its value is JSON of at most 4 KiB.
 //
-// If saga has an ID, and this service has compensated or rejected the step, the error matches
-// [ErrSagaStepCompensated]. Otherwise, the step's compensation waits for this transaction, and then sees what
-// it has written. That needs [ReceiverConfig.Database] in the receiver of the compensation.
+// If saga has an ID, the error matches [ErrSagaStepCompensated] if this service has compensated or rejected the
+// step, and [ErrSagaStepSignalled] if it has signalled the step with another value. So a repeat must have the
+// same value. Otherwise, the step's compensation waits for this transaction, and then has the value in
+// [SagaStep.Signals], even if the signal reaches the hub too late.
+//
+// A late signal is noticed only if saga has an ID, and the step has a compensation at this service, whose
+// receiver has [ReceiverConfig.Database]. Any other returns nil, and has no effect.
 func (o Outbox) SignalSaga(ctx context.Context, saga SagaRef, step string, value any) error {
 	saga, refErr := saga.normalized()
 	signal, err := signalBody(step, value)
@@ -95,7 +99,7 @@ func (o Outbox) SignalSaga(ctx context.Context, saga SagaRef, step string, value
 	}
 
 	if saga.ID != "" {
-		if err := recordSignal(ctx, o.tx.executor(), saga.ID, step); err != nil {
+		if err := recordSignal(ctx, o.tx.executor(), saga.ID, step, signal["value"]); err != nil {
 			return err
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -26,10 +25,6 @@ const (
 const stillToUndo = "undo:"
 
 const compensatedAlready = "the step is compensated already"
-
-// ErrSagaStepCompensated matches the error of [Outbox.SignalSaga] if this service has compensated or rejected
-// the step. Undo what the signal was to confirm. No signal is sent, and the transaction can go on.
-var ErrSagaStepCompensated = errors.New("the step is compensated or refused already")
 
 // A stepRecord is locked until its transaction ends.
 type stepRecord struct {
@@ -152,14 +147,15 @@ func (r stepRecord) compensate(ctx context.Context, message rawMessage, run txHa
 
 // runCompensation takes the reply of the action, which is empty if that is not recorded as done.
 func (r stepRecord) runCompensation(ctx context.Context, message rawMessage, run txHandler, reply string) error {
+	step, err := r.withSignal(ctx)
+	if err != nil {
+		return err
+	}
 	if reply != "" {
 		// The hub lacks this reply if the action's response was lost.
-		step := *r.step
-		step.Replies = map[string]json.RawMessage{}
-		maps.Copy(step.Replies, r.step.Replies)
-		step.Replies[step.Step] = json.RawMessage(reply)
-		message.Saga = &step
+		step.Replies = withEntry(step.Replies, step.Step, reply)
 	}
+	message.Saga = step
 
 	// If the handler commits by itself, it must not run again.
 	if err := r.store(ctx, stateCompensated, unfinished); err != nil {
@@ -171,15 +167,28 @@ func (r stepRecord) runCompensation(ctx context.Context, message rawMessage, run
 	return r.store(ctx, stateCompensated, nullable(reply))
 }
 
+// withEntry leaves values as they are, because a middleware may hold them.
+func withEntry(values map[string]json.RawMessage, step, value string) map[string]json.RawMessage {
+	changed := map[string]json.RawMessage{}
+	maps.Copy(changed, values)
+	changed[step] = json.RawMessage(value)
+	return changed
+}
+
 func (r stepRecord) unknownState() error {
 	return fmt.Errorf("the step has the unknown state %q in hub_saga_step", r.state)
 }
 
 // recordCompensation precedes a handler without HandleOnce. From its commit on, the step's signals are
-// refused.
-func (d *Database) recordCompensation(ctx context.Context, step *SagaStep) error {
-	return d.transaction(ctx, func(tx *sql.Tx) error {
+// refused. It returns the step for the handler.
+func (d *Database) recordCompensation(ctx context.Context, step *SagaStep) (signalled *SagaStep, err error) {
+	err = d.transaction(ctx, func(tx *sql.Tx) error {
 		record, err := lockStep(ctx, tx, step)
+		if err != nil {
+			return err
+		}
+
+		signalled, err = record.withSignal(ctx)
 		switch {
 		case err != nil || record.state == stateCompensated || record.state == stateRefused:
 			return err
@@ -188,6 +197,7 @@ func (d *Database) recordCompensation(ctx context.Context, step *SagaStep) error
 		}
 		return record.store(ctx, stateCompensated, stillToUndo+record.reply.String)
 	})
+	return signalled, err
 }
 
 // refuseIfCompensated precedes an action without HandleOnce. After a restore, the hub repeats actions to find
@@ -203,29 +213,6 @@ func (d *Database) refuseIfCompensated(ctx context.Context, step *SagaStep) erro
 		return fmt.Errorf("cannot read hub_saga_step: %w", err)
 	case isCompensated:
 		return Reject(compensatedAlready)
-	}
-	return nil
-}
-
-// recordSignal locks the step's record until the caller's transaction ends.
-func recordSignal(ctx context.Context, exec executor, sagaID, step string) error {
-	// Unlike a SELECT, the upsert also waits for a compensation whose new record is not committed yet.
-	var changed int64
-	undone, err := exec.savepoint(ctx, "hub_signal", func() (err error) {
-		changed, err = exec(ctx, `INSERT INTO hub_saga_step (saga_id, step, state) VALUES ($1, $2, 'signalled')
-			ON CONFLICT (saga_id, step) DO UPDATE SET updated_at = CURRENT_TIMESTAMP
-			WHERE hub_saga_step.state NOT IN ('compensated', 'refused')`, sagaID, step)
-		return err
-	})
-
-	switch {
-	case undone != nil && isMissingTable(undone):
-		// An application that only sends may have no other table than hub_outgoing.
-		return nil
-	case err != nil || undone != nil:
-		return fmt.Errorf("cannot record the signal in hub_saga_step: %w", cmp.Or(err, undone))
-	case changed == 0:
-		return fmt.Errorf("cannot signal the step %s of the saga %s: %w", step, sagaID, ErrSagaStepCompensated)
 	}
 	return nil
 }

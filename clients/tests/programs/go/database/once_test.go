@@ -175,7 +175,7 @@ func TestASagaThatTimesOutStopsItsActionAndRefundsNothing(t *testing.T) {
 		if saga.Status != "compensated" || saga.Cause != "timeout" {
 			s.Fatalf("the saga is %+v", saga)
 		}
-		s.want(states+" WHERE saga_id = '"+saga.ID+"'", "compensated")
+		s.want(states+" AND saga_id = '"+saga.ID+"'", "compensated")
 		s.want(effects)
 	})
 }

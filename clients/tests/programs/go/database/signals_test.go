@@ -136,7 +136,7 @@ func TestASignalThatIsRolledBackLeavesNoRecord(t *testing.T) {
 		s.check(confirm(tx))
 		s.check(tx.Rollback())
 
-		s.want(states)
+		s.want("SELECT step FROM hub_saga_step")
 		s.want(outbox)
 	})
 }
@@ -312,6 +312,7 @@ func TestATransactionOfPgxSendsOnlyIfItCommitsAndLearnsOfALateSignal(t *testing.
 
 		s.check(signal(pgx.Tx.Rollback))
 		s.check(signal(pgx.Tx.Commit))
+		s.wantRefusal("ch_2", messagehub.ErrSagaStepSignalled)
 		s.refundIfPaid(true)
 		s.wantResponse(compensation(), "204")
 		if err := signal(pgx.Tx.Commit); !errors.Is(err, messagehub.ErrSagaStepCompensated) {
@@ -319,5 +320,105 @@ func TestATransactionOfPgxSendsOnlyIfItCommitsAndLearnsOfALateSignal(t *testing.
 		}
 
 		s.want(outbox, signalRow)
+	})
+}
+
+// wantRefusal commits a signal, whose error must match want.
+func (s *service) wantRefusal(value any, want error) {
+	s.Helper()
+	s.check(s.transaction(func(tx *sql.Tx) error {
+		if err := messagehub.Outgoing(tx).SignalSaga(s.Context(), byID, "pay", value); !errors.Is(err, want) {
+			s.Errorf("%s: got the error %v, want %v", value, err, want)
+		}
+		return nil
+	}))
+}
+
+func TestEachAttemptOfACompensationGetsTheSignalThatTheHubLacks(t *testing.T) {
+	t.Parallel()
+	for name, usesOnce := range map[string]bool{"once": true, "plain": false} {
+		t.Run(name, func(t *testing.T) {
+			withEachDriver(t, func(s *service) {
+				showSignals := func(_ context.Context, message message) error {
+					signals := message.Saga.Signals
+					return messagehub.Retry(strings.Trim(string(signals["approve"])+string(signals["pay"]), `"`))
+				}
+				if usesOnce {
+					messagehub.HandleOnce(s.receiver, "*", func(ctx context.Context, message message, _ *sql.Tx) error {
+						return showSignals(ctx, message)
+					})
+				} else {
+					messagehub.Handle(s.receiver, "*", showSignals)
+				}
+				undo, response := compensation(), make(chan string, 1)
+				undo.Saga.Signals = map[string]json.RawMessage{"approve": []byte("7")}
+
+				s.check(s.transaction(func(tx *sql.Tx) error {
+					s.check(confirm(tx))
+					go func() { response <- s.deliver(undo) }()
+					s.awaitBlocked(1)
+					return nil
+				}))
+
+				const want = `409 {"reason":"7\"ch_1"`
+				if got := <-response; !strings.HasPrefix(got, want) {
+					s.Fatal(got)
+				}
+				s.wantResponse(undo, want)
+			})
+		})
+	}
+}
+
+func TestOnlyTheFirstValueOfASignalIsAcceptedAndCanBeRepeated(t *testing.T) {
+	withEachDriver(t, func(s *service) {
+		messagehub.HandleOnce(s.receiver, "*", func(_ context.Context, message message, tx *sql.Tx) error {
+			return addEffect(tx, string(message.Saga.Signals["pay"]))
+		})
+		const first = `{"charge":9007199254740993,"note":"\u0000"}`
+
+		s.wantRefusal(json.RawMessage(first), nil)
+		s.wantRefusal(json.RawMessage(`{"note": "\u0000", "charge": 9007199254740993}`), nil)
+		s.wantRefusal(json.RawMessage(`{"charge":9007199254740992,"note":"\u0000"}`), messagehub.ErrSagaStepSignalled)
+		s.want("SELECT count(*) FROM hub_outgoing", "2")
+
+		s.wantResponse(compensation(), "204")
+		s.want(effects, first)
+		s.wantRefusal(json.RawMessage(first), messagehub.ErrSagaStepCompensated)
+	})
+}
+
+func TestOfTwoSignalsAtOnceOnlyOneIsAccepted(t *testing.T) {
+	withEachDriver(t, func(s *service) {
+		second := make(chan error, 1)
+
+		s.check(s.transaction(func(tx *sql.Tx) error {
+			s.check(confirm(tx))
+			go func() {
+				second <- s.transaction(func(tx *sql.Tx) error {
+					return messagehub.Outgoing(tx).SignalSaga(s.Context(), byID, "pay", "ch_2")
+				})
+			}()
+			s.awaitBlocked(1)
+			return nil
+		}))
+
+		if err := <-second; !errors.Is(err, messagehub.ErrSagaStepSignalled) {
+			s.Fatalf("got the error %v", err)
+		}
+		s.want(outbox, signalRow)
+	})
+}
+
+func TestTheValueOfASignalIsPrunedWithItsStep(t *testing.T) {
+	withEachDriver(t, func(s *service) {
+		hub, _ := s.newClient()
+		s.check(s.transaction(confirm))
+		s.want("SELECT step FROM hub_saga_step ORDER BY step", "pay", "pay:signal")
+		s.exec("UPDATE hub_saga_step SET updated_at = " + daysAgo(41))
+
+		s.check(s.database.Prune(s.Context(), hub, messagehub.DefaultRetention))
+
+		s.want("SELECT step FROM hub_saga_step")
 	})
 }

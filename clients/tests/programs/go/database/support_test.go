@@ -126,7 +126,7 @@ func (s *service) column(query string) []string {
 
 const (
 	effects = "SELECT name FROM effects ORDER BY name"
-	states  = "SELECT state FROM hub_saga_step"
+	states  = "SELECT state FROM hub_saga_step WHERE step <> 'pay:signal'"
 	outbox  = "SELECT message FROM hub_outgoing ORDER BY id"
 )
 
