@@ -9,6 +9,8 @@ import (
 	"unicode/utf8"
 )
 
+const missingUnit = "a time.Duration counts nanoseconds, so multiply a number by time.Second"
+
 var validName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,99}$`)
 
 var exclusiveFields = [][2]string{

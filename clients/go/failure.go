@@ -2,6 +2,7 @@ package messagehub
 
 import (
 	"cmp"
+	"log/slog"
 	"net/http"
 	"strings"
 	"time"
@@ -54,6 +55,10 @@ func RetryOnlyThisAfter(delay time.Duration, reason string) error {
 
 // Snooze is like [RetryOnlyThisAfter], but uses no retry. The delay is at least a second.
 func Snooze(delay time.Duration, reason string) error {
+	// A computed delay can be this short, and an error would use a retry, so it is not refused.
+	if delay > 0 && delay < time.Millisecond {
+		slog.Warn("the delay of Snooze becomes a second: "+missingUnit, "delay", delay)
+	}
 	return &RetryError{Reason: reason, Delay: delay, OnlyThis: true, Snooze: true, hasDelay: true}
 }
 

@@ -27,7 +27,8 @@ type Saga struct {
 
 	Steps []Step
 
-	// Timeout limits the actions before the pivot, without waits. The default is five minutes.
+	// Timeout limits the actions before the pivot, without waits: from a second to seven days, and five
+	// minutes by default.
 	Timeout time.Duration
 
 	// OnEnd is the type of a message that the sender gets when the saga has ended. Its content is a
@@ -46,7 +47,7 @@ type Step struct {
 	Action       *StepMessage
 	Compensation *StepMessage
 
-	// Wait is for how long the step waits for a signal after its action: up to 90 days.
+	// Wait is for how long the step waits for a signal after its action: from a second to 90 days.
 	Wait time.Duration
 
 	// Pivot marks the first step that cannot be undone. It and later steps have no compensation and no wait.
@@ -96,6 +97,9 @@ func (s Saga) body(ctx context.Context, options []Option) (body fields, idempote
 	body.inheritTenant(ctx)
 	body.setUnlessEmpty("key", s.Key)
 	if s.Timeout != 0 {
+		if s.Timeout < time.Second {
+			return nil, "", belowASecond("the Timeout of a saga", s.Timeout)
+		}
 		body["timeout_seconds"] = seconds(s.Timeout)
 	}
 	if err := body.check(); err != nil {
@@ -152,7 +156,9 @@ func (s Step) check(earlier []Step) error {
 		return errors.New("a Target or a Compensation needs an Action")
 	case s.Action != nil && s.Target == "":
 		return errors.New("an Action needs a Target")
-	case s.Wait < 0 || s.Wait > maxStepWait:
+	case s.Wait != 0 && s.Wait < time.Second:
+		return belowASecond("its Wait", s.Wait)
+	case s.Wait > maxStepWait:
 		return errors.New("its Wait must be from a second to 90 days")
 	case isAfterPivot && s.Pivot:
 		return errors.New("a saga has at most one pivot")
@@ -160,6 +166,10 @@ func (s Step) check(earlier []Step) error {
 		return errors.New("the pivot and later steps have no Compensation and no Wait")
 	}
 	return checkName("its name", s.Name)
+}
+
+func belowASecond(name string, duration time.Duration) error {
+	return fmt.Errorf("%s must be at least a second, but is %s: %s", name, duration, missingUnit)
 }
 
 func (s Step) body() (fields, error) {

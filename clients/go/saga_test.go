@@ -98,3 +98,18 @@ func TestAHiddenSagaHasEndedOnlyIfTheHubSaysSo(t *testing.T) {
 		wantEqual(t, field, hasEnded, want)
 	}
 }
+
+func TestADurationWithoutItsUnitIsRefusedWithTheCause(t *testing.T) {
+	for text, saga := range map[string]Saga{
+		"Wait must be at least a second, but is 60ns":  {Steps: []Step{{Name: "pay", Wait: 60}}},
+		"Wait must be at least a second, but is -1s":   {Steps: []Step{{Name: "pay", Wait: -time.Second}}},
+		"saga must be at least a second, but is 300ns": {Steps: []Step{{Name: "pay", Wait: time.Second}}, Timeout: 300},
+	} {
+		err := noDatabase.StartSaga(t.Context(), saga)
+		wantText(t, err, text)
+		wantText(t, err, "time.Second")
+	}
+
+	_, _, err := Saga{Steps: []Step{{Name: "pay", Wait: time.Second}}, Timeout: time.Second}.body(t.Context(), nil)
+	wantError(t, err, nil)
+}
