@@ -2,7 +2,6 @@ package messagehub
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 )
 
@@ -12,8 +11,6 @@ import (
 // It also sees a message without a handler or with an invalid content, as an [*UnreadableError]. Around
 // [HandleOnce], next includes the commit.
 type Middleware func(ctx context.Context, message Envelope, next func(context.Context) error) error
-
-var errSagaCompensating = errors.New("the saga is to compensate")
 
 // dispatch passes a message through the middleware to its handler. A pushed message has no lease.
 func (r *Receiver) dispatch(ctx context.Context, message rawMessage, held *lease) outcome {
@@ -64,14 +61,14 @@ func callUntilCompensating(ctx context.Context, handler handler, message rawMess
 	go func() {
 		select {
 		case <-held.sagaWaits:
-			cancel(errSagaCompensating)
+			cancel(ErrSagaCompensating)
 		case <-ctx.Done():
 		}
 	}()
 
 	reply, err := handler.call(ctx, message)
-	if err != nil && context.Cause(ctx) == errSagaCompensating {
-		return nil, Retry(errSagaCompensating.Error())
+	if err != nil && context.Cause(ctx) == ErrSagaCompensating {
+		return nil, Retry(ErrSagaCompensating.Error())
 	}
 	return reply, err
 }

@@ -13,6 +13,9 @@ var (
 	ErrHandlerTimeout = errors.New("the handler timed out")
 	ErrLeaseLost      = errors.New("the lease is lost")
 	ErrShutdown       = errors.New("cut off by a shutdown")
+
+	// ErrSagaCompensating stops an action of [HandleOnce] in a consumer, if its saga is aborted or times out.
+	ErrSagaCompensating = errors.New("the saga is to compensate")
 )
 
 // run handles a message unless it is a repeat. It does not wait for a handler that outlasts its context: the

@@ -146,6 +146,9 @@ func TestASagaThatTimesOutStopsItsActionAndRefundsNothing(t *testing.T) {
 			err := addEffect(tx, "charge")
 			charged <- struct{}{}
 			<-ctx.Done()
+			if cause := context.Cause(ctx); !errors.Is(cause, messagehub.ErrSagaCompensating) {
+				s.Errorf("the context has ended with %v", cause)
+			}
 			return err
 		})
 		messagehub.HandleOnce(s.receiver, "refund", adding("refund"))
