@@ -12,13 +12,14 @@ import (
 // messages and the steps of sagas. Give it to a receiver as [ReceiverConfig.Database]. It is safe for
 // concurrent use.
 type Database struct {
-	db *sql.DB
+	db      *sql.DB
+	writers *writerQueue // nil for PostgreSQL
 }
 
 // NewDatabase creates the tables hub_inbox, hub_saga_step and hub_outgoing, unless they exist. It takes
 // PostgreSQL, or SQLite 3.35 or newer, with any driver. Each service needs its own database or schema.
 func NewDatabase(ctx context.Context, db *sql.DB) (*Database, error) {
-	database := &Database{db}
+	database := &Database{db: db}
 
 	create, err := database.detectDialect(ctx)
 	if err != nil {
@@ -30,8 +31,8 @@ func NewDatabase(ctx context.Context, db *sql.DB) (*Database, error) {
 	return database, nil
 }
 
-// detectDialect returns the function that creates the tables. It asks the database, because a driver can be
-// registered under any name, or wrapped.
+// detectDialect gives SQLite its queue, and returns the function that creates the tables. It asks the database,
+// because a driver can be registered under any name, or wrapped.
 func (d *Database) detectDialect(ctx context.Context) (func(context.Context) error, error) {
 	// PostgreSQL is asked first, because it would log the error of the other query.
 	var version string
@@ -43,6 +44,7 @@ func (d *Database) detectDialect(ctx context.Context) (func(context.Context) err
 	case err == nil:
 		return nil, fmt.Errorf("the database must be PostgreSQL or SQLite, but its version is %q", version)
 	case d.db.QueryRowContext(ctx, "SELECT sqlite_version()").Scan(&version) == nil:
+		d.writers = newWriterQueue()
 		return d.createSQLiteTables, nil
 	}
 	return nil, fmt.Errorf("cannot query the database: %w", err)
@@ -50,6 +52,14 @@ func (d *Database) detectDialect(ctx context.Context) (func(context.Context) err
 
 // transaction commits unless work fails or panics, or ctx ends.
 func (d *Database) transaction(ctx context.Context, work func(*sql.Tx) error) error {
+	if d.writers != nil {
+		endTurn, err := d.writers.await(ctx)
+		if err != nil {
+			return fmt.Errorf("cannot begin a transaction: %w", err)
+		}
+		defer endTurn()
+	}
+
 	tx, err := d.db.BeginTx(ctx, nil)
 	if err != nil {
 		return fmt.Errorf("cannot begin a transaction: %w", err)

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -180,5 +182,65 @@ func TestASagaThatTimesOutStopsItsActionAndRefundsNothing(t *testing.T) {
 		}
 		s.want(states+" AND saga_id = '"+saga.ID+"'", "compensated")
 		s.want(effects)
+	})
+}
+
+// useSQLiteWith opens the database again with other settings.
+func (s *service) useSQLiteWith(settings string) {
+	path, _, _ := strings.Cut(s.source, "?")
+	s.db = s.open(path + "?_journal_mode=WAL&_txlock=immediate&" + settings)
+
+	var err error
+	s.database, err = messagehub.NewDatabase(s.Context(), s.db)
+	s.check(err)
+	s.restart()
+}
+
+func TestHandlersQueueForSQLiteWhateverItsBusyTimeout(t *testing.T) {
+	withDrivers(t, []string{"sqlite3"}, func(s *service) {
+		s.useSQLiteWith("_busy_timeout=1")
+		messagehub.HandleOnce(s.receiver, "*", func(_ context.Context, _ message, tx *sql.Tx) error {
+			time.Sleep(50 * time.Millisecond)
+			return addEffect(tx, "slow")
+		})
+
+		const messages = 10
+		responses := make(chan string, messages)
+		for range messages {
+			go func() { responses <- s.deliver(plain("slow")) }()
+		}
+		for range messages {
+			if got := <-responses; got != "204 " {
+				s.Error(got)
+			}
+		}
+	})
+}
+
+func TestABacklogOfHandlersLetsAnotherWriterOfSQLiteIn(t *testing.T) {
+	withDrivers(t, []string{"sqlite3"}, func(s *service) {
+		s.useSQLiteWith("_busy_timeout=20000")
+		messagehub.HandleOnce(s.receiver, "*", func(_ context.Context, _ message, tx *sql.Tx) error {
+			time.Sleep(500 * time.Millisecond)
+			return addEffect(tx, "slow")
+		})
+
+		var hasWritten atomic.Bool
+		var backlog sync.WaitGroup
+		for range 3 {
+			backlog.Add(1)
+			go func() {
+				defer backlog.Done()
+				for !hasWritten.Load() {
+					s.deliver(plain("slow"))
+				}
+			}()
+		}
+		s.until(func() bool { return len(s.column(effects)) > 0 })
+
+		err := s.transaction(confirm)
+		hasWritten.Store(true)
+		backlog.Wait()
+		s.check(err)
 	})
 }
