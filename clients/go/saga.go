@@ -75,6 +75,10 @@ type SagaEnd[Context any] struct {
 	Rejection  json.RawMessage `json:"rejection"` // a string, or with push {"reason": "…"}
 }
 
+// ErrInvalidSagaRef matches the error for a [SagaRef] that can name no saga, such as one whose ID is no UUID.
+// A repeat would fail again.
+var ErrInvalidSagaRef = errors.New("invalid SagaRef")
+
 // A SagaRef names a saga by its id, or else as the newest one with a key.
 type SagaRef struct {
 	ID string
@@ -234,13 +238,13 @@ var uuidParts = regexp.MustCompile(`^([0-9a-f]{8})-?([0-9a-f]{4})-?([0-9a-f]{4})
 // one.
 func (r SagaRef) normalized() (SagaRef, error) {
 	if r.ID == "" && r.Key == "" {
-		return r, errors.New("a SagaRef needs an ID or a Key")
+		return r, fmt.Errorf("%w: it needs an ID or a Key", ErrInvalidSagaRef)
 	}
 
 	if r.ID != "" {
 		parts := uuidParts.FindStringSubmatch(strings.ToLower(r.ID))
 		if parts == nil {
-			return r, fmt.Errorf("the id of a saga must be a UUID, but is %q", r.ID)
+			return r, fmt.Errorf("%w: the id of a saga must be a UUID, but is %q", ErrInvalidSagaRef, r.ID)
 		}
 		r.ID = strings.Join(parts[1:], "-")
 	}
@@ -248,5 +252,8 @@ func (r SagaRef) normalized() (SagaRef, error) {
 	names := fields{}
 	names.setUnlessEmpty("key", r.Key)
 	names.setUnlessEmpty("sender_service", r.Sender)
-	return r, names.check()
+	if err := names.check(); err != nil {
+		return r, fmt.Errorf("%w: %w", ErrInvalidSagaRef, err)
+	}
+	return r, nil
 }

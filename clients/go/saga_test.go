@@ -113,3 +113,14 @@ func TestADurationWithoutItsUnitIsRefusedWithTheCause(t *testing.T) {
 	_, _, err := Saga{Steps: []Step{{Name: "pay", Wait: time.Second}}, Timeout: time.Second}.body(t.Context(), nil)
 	wantError(t, err, nil)
 }
+
+func TestAReferenceThatCanNameNoSagaHasAnErrorOfItsOwn(t *testing.T) {
+	client := newClient(t, Config{}, newNode(t, respond(200, `{}`)))
+
+	for _, saga := range []SagaRef{{}, {ID: "order-7"}, {Key: "order\n7"}} {
+		wantError(t, noDatabase.SignalSaga(t.Context(), saga, "pay", nil), ErrInvalidSagaRef)
+
+		_, err := client.SignalSaga(t.Context(), saga, "pay", nil)
+		wantError(t, err, ErrInvalidSagaRef)
+	}
+}

@@ -70,12 +70,11 @@ def test_the_payments_of_the_manual_keep_or_return_the_gold_and_the_charge(serve
             return db.execute("SELECT gold FROM wallets").fetchone()[0]
 
     def refunds():
-        return re.findall(r"Provider: refund (\w+), with the key refund-(\S+)", payments.output())
+        return re.findall(r"Provider: refund (\w+), with the key refund-\1\n", payments.output())
 
-    def webhook(saga_id, charge):
-        http.post(
-            f"http://{address}/webhook", data={"reference": saga_id, "charge": charge}
-        ).raise_for_status()
+    def webhook(saga_id, charge, status=200):
+        response = http.post(f"http://{address}/webhook", data={"reference": saga_id, "charge": charge})
+        assert response.status_code == status
 
     @contextmanager
     def checkout(outcome):
@@ -91,17 +90,23 @@ def test_the_payments_of_the_manual_keep_or_return_the_gold_and_the_charge(serve
         # No relay runs yet, so the hub does not learn of this charge.
         with checkout("compensated timeout") as unsent:
             webhook(unsent, "ch_1")
+            webhook(unsent, "second")
             hub.call("POST", f"/sagas/{unsent}/expire", {"step": "card"})
-        assert (gold(), refunds()) == (100, [("ch_1", unsent)])
+        assert (gold(), refunds()) == (100, ["second", "ch_1"])
 
         server.relay(tmp_path / "payments.db", sender="payments")
         with checkout("compensated timeout") as late:
             hub.call("POST", f"/sagas/{late}/expire", {"step": "card"})
         webhook(late, "ch_2")
+        webhook(late, "ch_3")
 
         with checkout("completed") as paid:
-            webhook(paid, "ch_3")
-        assert (gold(), refunds()) == (70, [("ch_1", unsent), ("ch_2", late)])
+            webhook(paid, "kept")
+        webhook(paid, "kept")
+        webhook(paid, "ch_4")
+        webhook("order-7", "ch_5", status=400)
+        webhook(paid, "", status=400)
+        assert (gold(), refunds()) == (70, ["second", "ch_1", "ch_2", "ch_3", "ch_4"])
 
         too_much = {"message_type": "gold.take", "content": {"customer": "ada", "gold": 71}}
         saga_id = hub.start_saga([{"name": "gold", "target_service": "payments", "action": too_much}])
