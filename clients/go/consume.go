@@ -28,6 +28,7 @@ type ConsumerConfig struct {
 	Lease time.Duration
 
 	// ShutdownTimeout is how long running handlers may go on after the context has ended. The default is 20 seconds.
+	// Then their contexts end, and Consume waits up to five seconds more for them and for the last reports.
 	ShutdownTimeout time.Duration
 }
 

@@ -15,6 +15,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	"messagehub"
+	"shop/orders"  // from docs/go.md
 	"shop/tracing" // from docs/go.md
 )
 
@@ -75,6 +76,21 @@ func TestTheOutboxStartsSignalsRejectsAndAbortsSagas(t *testing.T) {
 		// The saga holds its key, so only a repeat of its start succeeds.
 		_, err := hub.StartSaga(ctx, saga("a"), request)
 		s.check(err)
+	})
+}
+
+func TestTheOrderOfTheManualLearnsHowItsSagaHasEnded(t *testing.T) {
+	withDrivers(t, []string{"sqlite3"}, func(s *service) {
+		s.exec("CREATE TABLE orders (id TEXT, status TEXT)")
+		hub, name := s.newClient()
+		messagehub.HandleOnce(s.receiver, "order.ended", orders.Ended)
+		s.consume(hub, s.receiver)
+		s.relay(name)
+
+		steps := []messagehub.Step{{Name: "approve", Wait: time.Second}}
+		s.check(s.transaction(func(tx *sql.Tx) error { return orders.Place(s.Context(), tx, "7", steps) }))
+
+		s.until(func() bool { return s.column("SELECT status FROM orders")[0] == "compensated" })
 	})
 }
 
