@@ -149,6 +149,18 @@ def test_a_stopping_bridge_publishes_the_replies_that_still_arrive(server, broke
     assert [body for _, _, body in broker.take(replies)] == [b"2"]
 
 
+def test_a_reply_that_a_stop_has_cut_off_shows_in_the_overview(server, hub, broker, start, queue, target):
+    broker.publish(queue, "1", reply_to=broker.queue())
+
+    with start(server.env, to_hub(queue, target, reply=True), sender=unique_name()) as bridge:
+        until(lambda: bridge.count("forwarded") == 1)
+        bridge.terminate()
+        until(lambda: broker.state(queue).consumer_count == 0)
+        bridge.stop()
+
+    finding(hub, f"{queue}.*stopped before a reply")
+
+
 def test_a_route_with_replies_takes_no_request_without_the_scope_to_read_them(
     server, broker, start, queue, target
 ):
@@ -208,7 +220,8 @@ def test_nestjs_gets_and_gives_replies_errors_and_events(
     env = {"BROKER": broker.url, "PRICES": target.service, "STOCK": other.service}
 
     with (
-        recipe(RECIPES, "NestJS", stock_events=events.service),
+        recipe(RECIPES, "NestJS"),
+        recipe(RECIPES, "Events for NestJS", stock_events=events.service),
         program("nest_app", "typescript", tmp_path, **env) as nest,
     ):
         received = {one["message_type"]: one for one in [lease(target), lease(target)]}
@@ -244,7 +257,11 @@ def test_a_celery_task_keeps_its_name_id_time_and_expiry_and_gets_its_result(bro
 
     with recipe(RECIPES, "Celery") as bridge, Celery(broker=broker.url, backend="rpc://") as celery:
         send = partial(celery.send_task, "mail.send", queue=target.service)
-        send([0], eta=soon, expires=soon - timedelta(minutes=1))
+        with pytest.raises(RuntimeError, match="has expired"):
+            send([0], eta=soon, expires=soon - timedelta(minutes=1)).get(timeout=120)
+        with pytest.raises(RuntimeError, match="errors: the body is not"):
+            send([0], compression="gzip").get(timeout=120)
+
         later = send([1], eta=soon, expires=soon + timedelta(minutes=1))
 
         done = send([2], {"to": "ada"})
@@ -253,7 +270,11 @@ def test_a_celery_task_keeps_its_name_id_time_and_expiry_and_gets_its_result(bro
         ack(target, task, "sent")
         assert done.get(timeout=120) == "sent"
 
-        failed = send([3])
+        without_result = send([3], eta=datetime.now(UTC).replace(tzinfo=None))
+        target.call("POST", f"/messages/{lease(target)['id']}/ack", {})
+        assert without_result.get(timeout=120) is None
+
+        failed = send([4])
         reject(target, lease(target), "no such address")
         with pytest.raises(RuntimeError, match="no such address"):
             failed.get(timeout=120)
@@ -281,7 +302,7 @@ def test_a_celery_worker_runs_a_message_with_its_id_and_expiry_and_returns_the_r
         }
 
         assert hub.request(other.service, "reports.build", {"month": "retry"})["month"] == "retry"
-        with pytest.raises(ReplyError, match="there is no such month"):
+        with pytest.raises(ReplyError, match=r"ValueError.*there is no such month"):
             hub.request(other.service, "reports.build", {"month": "never"})
 
 

@@ -19,9 +19,9 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
-use super::convert::{self, BatchItem};
+use super::convert::{self, BatchItem, Caller};
 use super::prefetch::{MAX_PREFETCH, Prefetch};
-use super::replies::AcceptedRequest;
+use super::replies::Request;
 use super::routes::InboundRoute;
 use super::supervisor::{RouteError, Supervisor};
 use crate::batch_policy::{
@@ -45,7 +45,7 @@ pub(super) struct Inbound<'a> {
     route: InboundRoute,
     supervisor: Supervisor<'a>,
     /// Where the messages go whose callers wait for a reply.
-    requests: Option<Sender<AcceptedRequest>>,
+    requests: Option<Sender<Request>>,
     /// Whether the queue of the current connection is known to be no stream.
     is_no_stream: Cell<bool>,
 }
@@ -63,7 +63,7 @@ impl<'a> Inbound<'a> {
     pub(super) const fn new(
         supervisor: Supervisor<'a>,
         route: InboundRoute,
-        requests: Option<Sender<AcceptedRequest>>,
+        requests: Option<Sender<Request>>,
     ) -> Self {
         Self { route, supervisor, requests, is_no_stream: Cell::new(false) }
     }
@@ -292,7 +292,7 @@ impl<'a> Inbound<'a> {
                     bytes += item.message.len();
                     pending.push(Pending { delivery, item });
                 }
-                Ok(_) => self.skip(consumer, &delivery).await?,
+                Ok(item) => self.skip(consumer, &delivery, item.and_then(|item| item.caller)).await?,
                 Err(error) => {
                     bytes += delivery.size();
                     refused.push((delivery, error.to_string()));
@@ -304,9 +304,24 @@ impl<'a> Inbound<'a> {
         Ok(pending)
     }
 
-    async fn skip(&self, consumer: &Consumer, delivery: &Delivery) -> Result<(), RouteError> {
+    /// Of the skipped messages, only an expired one has a caller.
+    async fn skip(
+        &self,
+        consumer: &Consumer,
+        delivery: &Delivery,
+        caller: Option<Caller>,
+    ) -> Result<(), RouteError> {
         self.supervisor.monitor.skipped.inc();
-        Ok(consumer.ack(delivery).await?)
+        consumer.ack(delivery).await?;
+        self.reply(caller, Err("the request has expired".to_owned())).await;
+        Ok(())
+    }
+
+    async fn reply(&self, caller: Option<Caller>, id: Result<MessageId, String>) {
+        if let Some((requests, caller)) = self.requests.as_ref().zip(caller) {
+            // Only a stop ends the replies before the route.
+            drop(requests.send(Request { id, caller }).await);
+        }
     }
 
     /// Returns once all are acked. Each request has the first of them, and the hub takes a batch with an
@@ -391,10 +406,7 @@ impl<'a> Inbound<'a> {
                         consumer.ack(&one.delivery).await?;
                     }
                     self.supervisor.monitor.forwarded.inc();
-                    if let Some((requests, caller)) = self.requests.as_ref().zip(one.item.caller) {
-                        // Only a stop ends the replies before the route.
-                        drop(requests.send(AcceptedRequest { id, caller }).await);
-                    }
+                    self.reply(one.item.caller, Ok(id)).await;
                 }
                 Err(problem) if is_batch_refusal(&problem) => part.push(one),
                 Err(problem) if !is_final(&problem) => {
@@ -402,7 +414,9 @@ impl<'a> Inbound<'a> {
                     part.push(one);
                 }
                 // It has expired while it waited for the hub.
-                Err(_) if one.item.has_expired(super::now()) => self.skip(consumer, &one.delivery).await?,
+                Err(_) if one.item.has_expired(super::now()) => {
+                    self.skip(consumer, &one.delivery, one.item.caller).await?
+                }
                 Err(problem) => refused.push((one.delivery, reason(&problem))),
             }
         }
@@ -446,10 +460,10 @@ impl<'a> Inbound<'a> {
         }
 
         for (delivery, reason) in refused {
-            self.supervisor
-                .monitor
-                .record_refusal(&format!("a message went to {}: {reason}", queue.as_str()));
+            let what = output::one_line(&format!("a message went to {}: {reason}", queue.as_str()));
+            self.supervisor.monitor.record_refusal(&what);
             consumer.ack(delivery).await?;
+            self.reply(convert::caller_of_refused(&delivery.message(), &self.route), Err(what)).await;
         }
         Ok(())
     }

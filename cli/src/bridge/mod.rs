@@ -40,7 +40,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::ClientArgs;
 use crate::daemon::{self, Health, OnRefusedToken, Probes, Refusals, Reporter, STOP_TIMEOUT};
-use crate::{Failure, arg_parsers, definition, output};
+use crate::{Failure, arg_parsers, definition, output, time_args};
+
+/// Kubernetes kills a process 30 seconds after SIGTERM.
+const STOP_TIMEOUT_WITH_REPLIES: Duration = Duration::from_secs(25);
 
 const STOP_TIMEOUT_WARNING: &str = "warning: the stop has timed out: any unacked messages will be delivered again, \
                                     unless they have reached their queue's delivery limit, and callers that still \
@@ -73,6 +76,9 @@ pub(super) struct Args {
     /// Serve /metrics, /livez and /readyz at this address, such as 0.0.0.0:9464.
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<SocketAddr>,
+    /// How long open work may take after SIGTERM; a second signal ends it [default: 5s, or 25s with replies]
+    #[arg(long, value_name = "DURATION", value_parser = time_args::parse_duration)]
+    stop_timeout: Option<Duration>,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -100,6 +106,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         stop: CancellationToken::new(),
         on_refused_token: OnRefusedToken::choose(args.listen, &args.client)?.into(),
     };
+    let default_timeout = if routes.have_replies() { STOP_TIMEOUT_WITH_REPLIES } else { STOP_TIMEOUT };
     let mut signals = Signals::catch().map_err(Failure::failed)?;
 
     let mut probes = Probes { registry: Registry::new(), parts: Vec::new() };
@@ -137,16 +144,24 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let stop_timeout = async {
         signals.next().await;
         bridge.stop.cancel();
-        sleep(STOP_TIMEOUT).await;
+        tokio::select! {
+            () = sleep(args.stop_timeout.unwrap_or(default_timeout)) => {}
+            _ = signals.next() => {}
+        }
     };
     let bridging = Box::pin(async {
-        tokio::select! {
-            result = routing => drop(result?),
-            () = stop_timeout => output::note(STOP_TIMEOUT_WARNING),
+        let result = tokio::select! {
+            result = routing => result.map(drop),
+            () = stop_timeout => {
+                output::note(STOP_TIMEOUT_WARNING);
+                Ok(())
+            }
             never = reporter.run() => match never {},
-        }
+        };
+
+        // A bridge that is refused at its start must not show as silent.
         reporter.report_stop().await;
-        Ok(())
+        result
     });
     probes.serve_during(args.listen, bridging).await
 }

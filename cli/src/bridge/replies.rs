@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::convert::{Caller, Reply, ReplyTemplates};
+use super::monitor::RouteMonitor;
 use super::supervisor::{RouteError, Supervisor};
 use crate::Failure;
 use crate::batch_policy::DEFAULT_BACKOFF;
@@ -30,10 +31,24 @@ const BATCH_SIZE: usize = 100;
 /// How often an idle publisher checks its connection.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A request that the hub has accepted.
-pub(super) struct AcceptedRequest {
-    pub(super) id: MessageId,
+/// A request that the bridge has acked.
+pub(super) struct Request {
+    /// Its id at the hub, or why the hub does not have it.
+    pub(super) id: Result<MessageId, String>,
     pub(super) caller: Caller,
+}
+
+/// Reports a reply as lost if the bridge ends while it waits for that.
+struct Unanswered<'a>(Option<&'a RouteMonitor>);
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some(monitor) = self.0 {
+            monitor.record_refusal(
+                "the bridge has stopped before a reply, so its caller gets none: raise --stop-timeout",
+            );
+        }
+    }
 }
 
 pub(super) struct Replies<'a> {
@@ -51,7 +66,7 @@ impl<'a> Replies<'a> {
 
     /// Runs until the requests have ended and all have their replies, or a stop finds it without a
     /// connection.
-    pub(super) async fn run(self, requests: impl Stream<Item = AcceptedRequest>) -> Result<(), Failure> {
+    pub(super) async fn run(self, requests: impl Stream<Item = Request>) -> Result<(), Failure> {
         let (sender, replies) = mpsc::channel(BATCH_SIZE);
         let waiting = requests
             .map(|request| self.wait(request))
@@ -67,18 +82,21 @@ impl<'a> Replies<'a> {
         }
     }
 
-    async fn wait(&self, request: AcceptedRequest) -> Option<Publication> {
-        let AcceptedRequest { id, caller } = request;
-        let reply = self.poll(id).await;
+    async fn wait(&self, Request { id, caller }: Request) -> Option<Publication> {
+        let monitor = &self.supervisor.monitor;
+        let mut unanswered = Unanswered(Some(monitor));
+        let reply = match id {
+            Ok(id) => self.poll(id).await,
+            Err(reason) => Reply::Error(reason),
+        };
+        unanswered.0.take();
 
         let publication = caller.reply(&reply, &self.templates).or_else(|error| {
-            let error = format!("the reply to message {id} does not fit the route's template: {error}");
-            self.supervisor.monitor.record_refusal(&error);
+            let error = format!("the reply does not fit the route's template: {error}");
+            monitor.record_refusal(&error);
             caller.reply(&Reply::Error(error), &self.templates)
         });
-        publication
-            .inspect_err(|error| self.supervisor.monitor.record_refusal(&format!("message {id}: {error}")))
-            .ok()
+        publication.inspect_err(|error| monitor.record_refusal(&format!("a reply is lost: {error}"))).ok()
     }
 
     /// Waits until the message has ended. The route of the requests reports an outage of the hub.

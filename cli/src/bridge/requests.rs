@@ -67,10 +67,16 @@ impl<'a> Requests<'a> {
     pub(super) async fn dispatch(&self, mut replies: impl Stream<Item = Delivery> + Unpin) -> Infallible {
         while let Some(delivery) = replies.next().await {
             let message = delivery.message();
+            let Some(id) = message.correlation_id else {
+                self.supervisor.monitor.record_refusal(
+                    "a reply has no correlation_id: the service must repeat that of the request",
+                );
+                continue;
+            };
             let Some(reply) = self.mapping.read(&message, self.content_type).transpose() else { continue };
 
             // A late reply finds no request.
-            if let Some(sender) = message.correlation_id.and_then(|id| self.open.borrow_mut().remove(id)) {
+            if let Some(sender) = self.open.borrow_mut().remove(id) {
                 drop(sender.send(reply));
             }
         }

@@ -230,6 +230,11 @@ impl OutboundRoute {
 }
 
 impl Routes {
+    pub(super) fn have_replies(&self) -> bool {
+        self.to_hub.iter().any(|route| route.reply.get().is_some())
+            || self.from_hub.iter().any(|route| route.reply.get().is_some())
+    }
+
     pub(super) fn names(&self) -> Vec<String> {
         self.to_hub
             .iter()

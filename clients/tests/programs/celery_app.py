@@ -9,7 +9,7 @@ app = Celery(broker=os.environ["BROKER"], backend="rpc://")
 app.conf.task_track_started = True
 
 
-@app.task(name="reports.build", bind=True)
+@app.task(name="reports.build", bind=True, ignore_result=True)
 def build(task, month):
     if month == "retry" and task.request.retries == 0:
         raise task.retry(countdown=0)

@@ -138,6 +138,20 @@ pub(in crate::bridge) fn to_hub(
     Ok(Some(BatchItem { message: text, context, caller, dropped, deliver_at, expires_at }))
 }
 
+/// The caller of a message that may not convert. It has the request's id if that can be read.
+pub(in crate::bridge) fn caller_of_refused(
+    message: &AmqpMessage<'_>,
+    route: &InboundRoute,
+) -> Option<Caller> {
+    route.reply.get()?;
+    let decoded = body::decode(message, route.content_type.as_ref()).ok();
+    let fields =
+        Fields { message, body: decoded.as_ref().map_or(RawValue::NULL, |decoded| &decoded.content) };
+
+    let id = fields.label(route.map.id.as_ref()).ok().flatten().or_else(|| message.id.map(String::from));
+    Caller::of(message, id, None)
+}
+
 /// The fields that all messages of a route share.
 pub(in crate::bridge) fn addressed(route: &InboundRoute, sender: Option<&ServiceName>) -> MessageInput {
     MessageInput {
@@ -288,7 +302,7 @@ mod tests {
     #[test]
     fn a_mapped_field_that_is_missing_or_unusable_refuses_the_message() {
         let message = AmqpMessage {
-            headers: [("due", "2027-01-31 12:00")].into(),
+            headers: [("due", "tomorrow")].into(),
             other_headers: [("customer", None)].into(),
             body: br#"{"id": null, "pattern": {"cmd": "sum"}}"#,
             ..AmqpMessage::default()
@@ -322,6 +336,7 @@ mod tests {
 
         assert!(!has_expired("", "2027-01-31T11:59:59Z"));
         assert!(has_expired("", NOON));
+        assert!(!has_expired("2027-01-31T11:59:59.999", "2027-01-31T11:00:00Z"));
         assert!(has_expired(NOON, "2027-01-31T11:00:00Z"));
     }
 

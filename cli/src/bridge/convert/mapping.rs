@@ -131,10 +131,13 @@ impl Fields<'_> {
         require(source, label)
     }
 
+    /// A time without an offset is in UTC.
     pub(super) fn time(&self, source: Option<&Source>) -> Result<Option<Timestamp>, ConvertError> {
-        let parsed = source
-            .zip(self.label(source)?)
-            .map(|(source, text)| text.parse().map_err(|_| ConvertError::NotTime(source.to_string())));
+        let parsed = source.zip(self.label(source)?).map(|(source, text)| {
+            text.parse()
+                .or_else(|_| format!("{text}Z").parse())
+                .map_err(|_| ConvertError::NotTime(source.to_string()))
+        });
         parsed.transpose()
     }
 

@@ -16,7 +16,7 @@ use hub_storage::rabbitmq::bridge::TooLong;
 use serde_json::json;
 
 pub(super) use self::body::ContentType;
-pub(super) use self::inbound::{BatchItem, Dropped, addressed, to_hub};
+pub(super) use self::inbound::{BatchItem, Dropped, addressed, caller_of_refused, to_hub};
 pub(super) use self::mapping::{Mapping, Source};
 pub(super) use self::outbound::{MessageField, is_skipped, to_amqp};
 pub(super) use self::reply::{Caller, Reply, ReplyMapping, ReplyTemplates};

@@ -75,23 +75,26 @@ impl Caller {
         reply: &Reply,
         templates: &ReplyTemplates,
     ) -> Result<Publication, ConvertError> {
-        match (reply, &templates.body) {
-            (Reply::Error(error), _) => self.error(error, templates),
-            (Reply::Result(result), Some(template)) => {
-                let body = template.render(&|variable| match variable {
-                    ResultVariable::Id => to_raw_value(&self.request_id),
-                    ResultVariable::Reply => Ok(result.clone()),
-                })?;
-                self.publication(body.get().as_bytes(), &ContentType::JSON, None)
-            }
-            // A reply has the content type of its request, if it fits that.
-            (Reply::Result(result), None) => {
-                let content_type = self.content_type.as_ref().unwrap_or(&ContentType::JSON);
-                match body::encode(result, content_type) {
-                    Ok(body) => self.publication(&body, content_type, None),
-                    Err(_) => self.publication(result.get().as_bytes(), &ContentType::JSON, None),
-                }
-            }
+        let result = match reply {
+            Reply::Result(result) => result,
+            Reply::Error(error) => return self.error(error, templates),
+        };
+        // The hub shows a response without a body as an empty string.
+        let json = if result.get() == "\"\"" { RawValue::NULL } else { result };
+
+        if let Some(template) = &templates.body {
+            let body = template.render(&|variable| match variable {
+                ResultVariable::Id => to_raw_value(&self.request_id),
+                ResultVariable::Reply => Ok(json.to_owned()),
+            })?;
+            return self.publication(body.get().as_bytes(), &ContentType::JSON, None);
+        }
+
+        // A reply has the content type of its request, if it fits that.
+        let content_type = self.content_type.as_ref().unwrap_or(&ContentType::JSON);
+        match body::encode(if content_type.is_json() { json } else { result }, content_type) {
+            Ok(body) => self.publication(&body, content_type, None),
+            Err(_) => self.publication(json.get().as_bytes(), &ContentType::JSON, None),
         }
     }
 
@@ -130,8 +133,21 @@ pub(in crate::bridge) struct ReplyMapping {
     timeout_seconds: Option<NonZeroU16>,
     content: Option<Source>,
     error: Option<Source>,
-    /// A reply with one of these values only reports progress.
-    ignore: BTreeMap<Pointer, Vec<Value>>,
+    /// The content of such a reply is an error.
+    failed: Condition,
+    /// Such a reply only reports progress.
+    ignore: Condition,
+}
+
+/// Holds for a body that has one of the values at its pointer.
+#[derive(Debug, Default, Deserialize)]
+struct Condition(BTreeMap<Pointer, Vec<Value>>);
+
+impl Condition {
+    fn holds(&self, body: &RawValue) -> bool {
+        let value_at = |pointer: &Pointer| serde_json::from_str::<Value>(pointer.find(body)?.get()).ok();
+        self.0.iter().any(|(pointer, values)| value_at(pointer).is_some_and(|value| values.contains(&value)))
+    }
 }
 
 impl ReplyMapping {
@@ -150,27 +166,27 @@ impl ReplyMapping {
             [] => RawValue::NULL.to_owned(),
             _ => body::decode(message, default_type)?.content,
         };
-        let value_at = |pointer: &Pointer| serde_json::from_str::<Value>(pointer.find(&body)?.get()).ok();
-        if self
-            .ignore
-            .iter()
-            .any(|(pointer, values)| value_at(pointer).is_some_and(|one| values.contains(&one)))
-        {
+        if self.ignore.holds(&body) {
             return Ok(None);
         }
 
         let fields = Fields { message, body: &body };
         let error = self.error.as_ref().map(|source| fields.find(source)).transpose()?.flatten();
         if let Some(error) = error.filter(|error| !matches!(error.get(), "null" | "false" | "\"\"")) {
-            let text = serde_json::from_str(error.get()).unwrap_or_else(|_| error.get().to_owned());
-            return Ok(Some(Reply::Error(text)));
+            return Ok(Some(error_reply(&error)));
         }
 
-        Ok(Some(Reply::Result(match &self.content {
+        let has_failed = self.failed.holds(&body);
+        let content = match &self.content {
             Some(source) => fields.json(source)?.unwrap_or_else(|| RawValue::NULL.to_owned()),
             None => body,
-        })))
+        };
+        Ok(Some(if has_failed { error_reply(&content) } else { Reply::Result(content) }))
     }
+}
+
+fn error_reply(error: &RawValue) -> Reply {
+    Reply::Error(serde_json::from_str(error.get()).unwrap_or_else(|_| error.get().to_owned()))
 }
 
 #[cfg(test)]
