@@ -170,13 +170,15 @@ def test_the_example_of_the_manual_works_and_the_hub_shows_its_bridge(
 
 
 def test_a_repeat_with_another_tracing_header_arrives_once(server, broker, start, queue, target):
-    for span in "ab":
-        broker.publish(queue, "1", message_id="1", headers={"sentry-trace": span, "key": "k"})
+    # With ten, a message and its repeat also meet in one batch.
+    for number in map(str, range(10)):
+        for span in "ab":
+            broker.publish(queue, number, message_id=number, headers={"sentry-trace": span, "key": "k"})
 
     with start(server.env, to_hub(queue, target, **KEYED)) as bridge:
-        until(lambda: bridge.count("forwarded") + bridge.count("refused") == 2)
+        until(lambda: bridge.count("forwarded") + bridge.count("refused") == 20)
         assert bridge.count("refused") == 0
-    assert contents(target) == [1]
+    assert receive_contents(target, 10) == list(range(10))
 
 
 def test_text_and_bytes_cross_the_hub_unchanged_on_routes_with_a_content_type(

@@ -7,6 +7,7 @@
 //! stops or changes its prefetch, it cancels its consumer and forwards what has arrived.
 
 use std::cell::Cell;
+use std::collections::HashSet;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -534,12 +535,13 @@ fn reason(problem: &Problem) -> String {
     }
 }
 
-/// How many of the first messages go into one request; at least one.
+/// How many of the first messages go into one request; at least one. A repeat waits for the next request,
+/// because it can only be compared with a message that the hub has stored.
 fn request_size(pending: &[Pending], max_size: usize) -> usize {
-    let mut bytes = 0;
+    let (mut bytes, mut keys) = (0, HashSet::new());
     let fitting = pending.iter().take(max_size).take_while(|one| {
         bytes += one.item.message.len();
-        bytes <= MAX_BATCH_BYTES / 2
+        bytes <= MAX_BATCH_BYTES / 2 && keys.insert(&one.item.context.idempotency_key)
     });
     fitting.count().max(1)
 }
