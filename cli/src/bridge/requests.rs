@@ -8,6 +8,7 @@ use std::future::pending;
 
 use futures::channel::oneshot;
 use futures::{Stream, StreamExt as _};
+use hub_core::message::MAX_REPLY_BYTES;
 use hub_storage::rabbitmq::bridge::Delivery;
 use hub_types::consumer::AttemptAck;
 use message_hub_client::ReceivedMessage;
@@ -21,8 +22,6 @@ use super::supervisor::{RouteError, Supervisor};
 
 /// The timeout of a request also runs in the queue, so more would only time out behind a slow consumer.
 const MAX_OPEN: usize = 100;
-/// The largest reply that the hub keeps.
-const MAX_REPLY_BYTES: usize = 64 << 10;
 
 pub(super) type ReplyReceiver = oneshot::Receiver<Result<Reply, ConvertError>>;
 
