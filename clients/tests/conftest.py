@@ -1,9 +1,12 @@
 import os
 import sqlite3
 from contextlib import closing
+from functools import partial
 
 import psycopg
 import pytest
+from bridges import start_bridge
+from rabbitmq_server import rabbitmq_server
 
 from message_hub._commits import databases
 from message_hub._warnings import warn_once
@@ -84,3 +87,19 @@ def outbox(database, tmp_path):
 @pytest.fixture
 def target(server):
     return pull_service(server)
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with rabbitmq_server() as broker:
+        yield broker
+
+
+@pytest.fixture
+def start(broker, tmp_path):
+    return partial(start_bridge, broker, tmp_path)
+
+
+@pytest.fixture
+def queue(broker):
+    return broker.queue()

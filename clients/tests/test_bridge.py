@@ -25,7 +25,7 @@ from bridges import (
     start_from_manual,
     to_hub,
 )
-from rabbitmq_server import corrupting_proxy, rabbitmq_server
+from rabbitmq_server import corrupting_proxy
 
 from relays import IS_LONG, contents, drain, node, proxy_to, rows_in
 from support import ROOT, ended, http, program, pull_service, statuses, unique_name, until
@@ -37,22 +37,6 @@ KEYED = {"ordering_key_header": "key"}
 # Longer than the bridge waits before another try.
 RETRY_SECONDS = 1.5
 both_kinds = pytest.mark.parametrize("kind", ["classic", "quorum"])
-
-
-@pytest.fixture(scope="module")
-def broker():
-    with rabbitmq_server() as broker:
-        yield broker
-
-
-@pytest.fixture
-def start(broker, tmp_path):
-    return partial(start_bridge, broker, tmp_path)
-
-
-@pytest.fixture
-def queue(broker):
-    return broker.queue()
 
 
 def authorization(server):

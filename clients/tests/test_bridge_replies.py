@@ -14,12 +14,10 @@ from bridges import (
     kill,
     restarted,
     routes_of_manual,
-    start_bridge,
     start_from_manual,
     to_hub,
 )
 from celery import Celery
-from rabbitmq_server import rabbitmq_server
 
 from message_hub import ReplyError
 from relays import drain, node, proxy_to, rows_in, token
@@ -27,22 +25,6 @@ from support import ended, program, pull_service, statuses, unique_name, until
 
 DIRECT_REPLY_TO = "amq.rabbitmq.reply-to"
 RECIPES = "bridge-frameworks.md"
-
-
-@pytest.fixture(scope="module")
-def broker():
-    with rabbitmq_server() as broker:
-        yield broker
-
-
-@pytest.fixture
-def start(broker, tmp_path):
-    return partial(start_bridge, broker, tmp_path)
-
-
-@pytest.fixture
-def queue(broker):
-    return broker.queue()
 
 
 @pytest.fixture
