@@ -29,9 +29,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::failed_instances::FailedInstances;
 use super::gone::{GoneReporter, GoneScope};
+use super::instances::ResponseSummary;
 use super::metrics::Metrics;
 use super::shared::{InstanceGuard, Shared, SlotGuard};
-use super::slots::ResponseSummary;
 use crate::worker::breaker::{CallDetails, CallEnd, CallGuard, EarlierAttempts};
 use crate::worker::dead_letter_log::DeadLetterEvent;
 

@@ -15,6 +15,14 @@ const MIN_QUIET_TIME: Duration = Duration::from_secs(1);
 /// It must also exceed the mean latency by this factor.
 const QUIET_LATENCY_FACTOR: u32 = 4;
 
+/// The response that ended an attempt.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ResponseSummary {
+    pub(super) took: Duration,
+    /// Whether its status is 2xx.
+    pub(super) is_success: bool,
+}
+
 /// An instance with attempts in progress.
 #[derive(Debug)]
 struct ActiveInstance {
@@ -29,7 +37,8 @@ struct ActiveInstance {
 #[derive(Debug, Default)]
 pub(super) struct InstanceTracker {
     active: Vec<ActiveInstance>,
-    /// A moving average of the latencies.
+    /// A moving average of the latencies of successes. Errors are often immediate, and a few of them would
+    /// make every ordinary call look stuck.
     mean_latency: Duration,
     /// When any of them last answered.
     last_response: Option<Instant>,
@@ -47,22 +56,24 @@ impl InstanceTracker {
         }
     }
 
-    /// Records the end of the attempt that began at `started`. `latency`: how long the response took, if
-    /// there was one.
+    /// Records the end of the attempt that began at `started`.
     pub(super) fn end(
         &mut self,
         instance: &InstanceId,
         started: Instant,
         now: Instant,
-        latency: Option<Duration>,
+        response: Option<ResponseSummary>,
     ) {
-        if let Some(took) = latency {
-            self.mean_latency = (self.mean_latency * 7 + took) / 8;
+        if let Some(response) = response {
             self.last_response = Some(now);
+            if response.is_success {
+                self.mean_latency = (self.mean_latency * 7 + response.took) / 8;
+            }
         }
+
         for active in self.active.iter_mut().filter(|active| active.id == *instance) {
             active.attempts.remove(started);
-            if latency.is_some() {
+            if response.is_some() {
                 active.last_activity = now;
             }
         }
@@ -127,6 +138,34 @@ impl InstanceTracker {
 mod tests {
     use super::*;
 
+    fn success(millis: u64) -> Option<ResponseSummary> {
+        Some(ResponseSummary { took: Duration::from_millis(millis), is_success: true })
+    }
+
+    #[test]
+    fn immediate_errors_do_not_make_calls_of_the_usual_length_count_as_stuck() {
+        #[expect(clippy::disallowed_methods, reason = "any moment will do")]
+        let begin = Instant::now();
+        let at = |millis| begin + Duration::from_millis(millis);
+        let [working, failing]: [InstanceId; 2] = ["working", "failing"].map(|id| id.parse().unwrap());
+        let mut instances = InstanceTracker::default();
+        for _ in 0..20 {
+            instances.start(&working, at(0));
+            instances.end(&working, at(0), at(3_000), success(3_000));
+        }
+
+        instances.start(&working, at(3_000));
+        let error = ResponseSummary { took: Duration::ZERO, is_success: false };
+        for _ in 0..20 {
+            instances.start(&failing, at(3_001));
+            instances.end(&failing, at(3_001), at(3_001), Some(error));
+        }
+
+        assert_eq!(instances.stuck_attempts(2, at(6_000)), 0);
+        assert!(!instances.is_unresponsive(&working, 2, at(6_000)));
+        assert_eq!(instances.stuck_attempts(2, at(15_000)), 1);
+    }
+
     #[test]
     fn several_calls_without_an_answer_share_the_patience_if_others_have_answered_since() {
         #[expect(clippy::disallowed_methods, reason = "any moment will do")]
@@ -139,7 +178,7 @@ mod tests {
         }
         assert!(!instances.load(&hangs, at(999)).stalled, "nobody answers");
         instances.start(&quick, at(0));
-        instances.end(&quick, at(0), at(8), Some(Duration::from_millis(8)));
+        instances.end(&quick, at(0), at(8), success(8));
         assert_eq!(instances.load(&hangs, at(249)), InstanceLoad { in_flight: 4, stalled: false });
         assert_eq!(instances.load(&hangs, at(250)), InstanceLoad { in_flight: 4, stalled: true });
         // It is left out only after a whole second.
@@ -153,7 +192,7 @@ mod tests {
         assert!(!instances.load(&quick, at(1_007)).stalled && instances.load(&quick, at(1_008)).stalled);
         // If both are silent, only the one that has been silent for much longer is lost.
         assert!(!instances.is_unresponsive(&hangs, 2, at(2_000)));
-        instances.end(&quick, at(8), at(2_000), Some(Duration::from_millis(100)));
+        instances.end(&quick, at(8), at(2_000), success(100));
         assert!(instances.load(&quick, at(3_500)).stalled);
         assert!(
             instances.is_unresponsive(&hangs, 2, at(4_000))
@@ -176,13 +215,13 @@ mod tests {
         // If all instances are slow, it takes longer until one counts as quiet.
         for _ in 0..20 {
             instances.start(&quick, at(1_000));
-            instances.end(&quick, at(1_000), at(1_000), Some(Duration::from_millis(800)));
+            instances.end(&quick, at(1_000), at(1_000), success(800));
         }
         assert!(!instances.load(&slow, at(2_000)).stalled && instances.load(&slow, at(3_500)).stalled);
         instances.start(&slow, at(3_500));
         instances.end(&slow, at(3_500), at(3_500), None);
         assert_eq!(instances.load(&slow, at(3_600)), InstanceLoad { in_flight: 2, stalled: true });
-        instances.end(&slow, at(0), at(3_600), Some(Duration::from_millis(800)));
+        instances.end(&slow, at(0), at(3_600), success(800));
         assert_eq!(instances.load(&slow, at(3_600)), InstanceLoad { in_flight: 1, stalled: false });
         instances.end(&slow, at(900), at(3_700), None);
         assert_eq!(instances.load(&slow, at(9_000)), InstanceLoad::default());

@@ -17,9 +17,10 @@ use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::instances::ResponseSummary;
 use super::pending_results::PendingResults;
 use super::permits::RateLimiter;
-use super::slots::{Attempted, ResponseSummary, SlotTable};
+use super::slots::{Attempted, SlotTable};
 use crate::worker::{Registry, breaker};
 
 /// A claim's lease is longer than the time limit of an attempt by this much.

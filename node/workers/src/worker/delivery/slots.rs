@@ -13,7 +13,7 @@ use hub_core::fairness::{FlowCounts, FlowKey};
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::Service;
 
-use super::instances::InstanceTracker;
+use super::instances::{InstanceTracker, ResponseSummary};
 use super::stalls::StallTracker;
 use crate::worker::breaker::ConcurrencyLimit;
 
@@ -62,14 +62,6 @@ pub(super) struct Attempted {
     pub(super) bytes: u64,
     /// Whether its tenant is paused.
     pub(super) is_trial: bool,
-}
-
-/// The response that ended an attempt.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ResponseSummary {
-    pub(super) took: Duration,
-    /// Whether its status is 2xx.
-    pub(super) is_success: bool,
 }
 
 /// All slots of this node.
@@ -325,7 +317,7 @@ impl SlotTable {
         response: Option<ResponseSummary>,
     ) {
         if let Some(held) = self.targets.get_mut(target) {
-            held.instances.end(instance, started, now, response.map(|response| response.took));
+            held.instances.end(instance, started, now, response);
             held.stalls.end(started, response.is_some_and(|response| response.is_success));
         }
     }
