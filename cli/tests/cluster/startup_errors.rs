@@ -6,7 +6,7 @@ use hub_core::error::code;
 use hub_test_servers::ClosedPort;
 use serde_json::json;
 
-use crate::support::{Http, TestNode, start_expecting_error};
+use crate::support::{Http, TestNode, start_expecting_error, until};
 
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(to)?;
@@ -101,7 +101,8 @@ async fn a_copy_of_a_folder_is_no_second_node() -> anyhow::Result<()> {
     let twin = folder.path().join("twin");
     // A copy of files that are being written would be refused as damaged.
     second.stop().await;
-    copy(&two, &twin)?;
+    // SQLite deletes its WAL when the last reader closes, which can be just after the stop.
+    until("a copy of the whole folder", || async { Ok(copy(&two, &twin)?) }).await?;
     second.restart().await?;
     second.ready(&http).await?;
     assert_eq!(start_expecting_error(&twin, &[("raft.join", &first.raft)]).await?.code, code::IDENTITY_TAKEN);

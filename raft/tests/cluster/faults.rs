@@ -286,7 +286,12 @@ async fn a_leader_that_comes_back_to_a_lost_majority_is_told_so_at_once() {
     let last = nodes.remove(0);
     let plan = leader.stop().await;
     let join_client = JoinClient { key: key(), tls: Arc::default(), boot: random() };
-    let response = join_client.join(&last.address(), &plan.card, TEST_TIMEOUT).await;
+    // Until the remaining node has seen the old connections close, it takes this one for a second process.
+    let response = wait_until("the end of the old connections", || async {
+        let response = join_client.join(&last.address(), &plan.card, TEST_TIMEOUT).await;
+        (response != Err(JoinError::IdentityTaken)).then_some(response)
+    })
+    .await;
     let Err(JoinError::Unavailable(reason)) = &response else { panic!("{response:?}") };
     assert!(reason.starts_with("no leader"), "{reason}");
     last.stop().await;
