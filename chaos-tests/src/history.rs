@@ -20,6 +20,9 @@ pub type Time = u64;
 /// One second of [`Time`].
 pub const SECOND: Time = 1_000_000;
 
+/// How many leases the tenant of [`Work::Limited`] may hold at a time.
+pub const TENANT_LIMIT: usize = 2;
+
 /// An event with its time. No two have the same.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Record {
@@ -57,6 +60,8 @@ pub enum Event {
     Leased { attempt: Attempt, asked_at: Time, seconds: u64, extended: bool },
     /// The hub has confirmed a consumer's ack.
     Acked { attempt: Attempt },
+    /// The hub has confirmed a consumer's snooze of this many seconds, whose request began at `asked_at`.
+    Snoozed { attempt: Attempt, asked_at: Time, seconds: u64 },
 
     /// A client has learned the outcome of a transaction.
     Decided { id: String, participants: Vec<String>, committed: bool },
@@ -167,13 +172,19 @@ pub enum Work {
     Checkout,
     /// A message to a service with few workers and a slow handler.
     Slow,
+    /// Pushed messages of a tenant whose endpoint is down from time to time.
+    Failing,
+    /// Pulled messages of one tenant, at a service with a limit for each tenant.
+    Limited,
+    /// Messages among the backlog that a bulk job cancels.
+    Unwanted,
     /// What fills the store before the first fault, and is consumed after the last.
     Backlog,
 }
 
 impl Work {
     /// All that go on during the faults.
-    pub const ONGOING: [Self; 15] = [
+    pub const ONGOING: [Self; 17] = [
         Self::Plain,
         Self::Impatient,
         Self::Batch,
@@ -189,6 +200,8 @@ impl Work {
         Self::Saga,
         Self::Checkout,
         Self::Slow,
+        Self::Failing,
+        Self::Limited,
     ];
 }
 
@@ -212,6 +225,8 @@ pub enum Answer {
     Done,
     /// The hub is to try again.
     Failed,
+    /// The hub is to try again after a snooze.
+    Snoozed,
     /// The hub is to give up.
     Rejected,
 }
@@ -340,6 +355,12 @@ pub enum MaintenanceTask {
     CheckBack,
     /// A finished message was deleted.
     Retention,
+    /// A bulk job cancelled messages.
+    BulkCancel,
+    /// The hub paused a failing tenant.
+    TenantPause,
+    /// A service registered again, and an operator's setting stayed.
+    Registration,
 }
 
 /// The kinds of fault.

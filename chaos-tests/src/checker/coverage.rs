@@ -4,17 +4,21 @@
 use std::collections::BTreeSet;
 
 use super::index::Index;
+use super::tenant_limit;
 use crate::history::{
-    AbortOutcome, Event, MaintenanceTask, SignalContent, SignalOutcome, WaitState, Withdrawal, Work,
+    AbortOutcome, Answer, Event, MaintenanceTask, SignalContent, SignalOutcome, TENANT_LIMIT, WaitState,
+    Withdrawal, Work,
 };
 
 type Sign = fn(&Event) -> bool;
 
-const OUTCOMES: [(&str, Sign); 24] = [
+const OUTCOMES: [(&str, Sign); 29] = [
     ("a withdrawal", |event| matches!(event, Event::Withdrawn { outcome: Withdrawal::Certain, .. })),
     ("a retry", |event| matches!(event, Event::Arrived { attempt, .. } if attempt.number > 1)),
     ("a second lease", |event| matches!(event, Event::Leased { attempt, .. } if attempt.number > 1)),
     ("an extension", |event| matches!(event, Event::Leased { extended: true, .. })),
+    ("a snooze", |event| matches!(event, Event::Answered { answer: Answer::Snoozed, .. })),
+    ("a confirmed snooze", |event| matches!(event, Event::Snoozed { .. })),
     ("a reply", |event| matches!(event, Event::Replied { .. })),
     ("a commit", |event| matches!(event, Event::Decided { committed: true, .. })),
     ("a rollback", |event| matches!(event, Event::Decided { committed: false, .. })),
@@ -38,6 +42,9 @@ const OUTCOMES: [(&str, Sign); 24] = [
     ("a backup", |event| matches!(event, Event::Did(MaintenanceTask::Backup))),
     ("a check-back", |event| matches!(event, Event::Did(MaintenanceTask::CheckBack))),
     ("retention", |event| matches!(event, Event::Did(MaintenanceTask::Retention))),
+    ("a bulk job", |event| matches!(event, Event::Did(MaintenanceTask::BulkCancel))),
+    ("the pause of a tenant", |event| matches!(event, Event::Did(MaintenanceTask::TenantPause))),
+    ("a repeated registration", |event| matches!(event, Event::Did(MaintenanceTask::Registration))),
     ("a fault", |event| matches!(event, Event::FaultBegan { .. })),
 ];
 
@@ -58,6 +65,10 @@ pub(super) fn check(index: &Index<'_>) -> Vec<String> {
     }
     if !has_reused_key(index) {
         missing.push("a second saga of a key".to_owned());
+    }
+
+    if tenant_limit::peak(index).len() < TENANT_LIMIT {
+        missing.push("a tenant at its limit".to_owned());
     }
 
     let mut planned = Vec::new();
@@ -103,7 +114,7 @@ mod tests {
 
     #[test]
     fn an_empty_run_does_not_pass() {
-        for what in ["Plain work", "a commit", "a backup", "a fault"] {
+        for what in ["Plain work", "a commit", "a backup", "a tenant at its limit", "a fault"] {
             Script::default().fails(check, what);
         }
     }

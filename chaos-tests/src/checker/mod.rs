@@ -21,6 +21,7 @@ mod sagas;
 mod schedules;
 #[cfg(test)]
 mod script;
+mod tenant_limit;
 mod transactions;
 mod waits;
 mod withdrawal;
@@ -39,12 +40,13 @@ const CLOCK_TOLERANCE: Time = SECOND / 4;
 
 type Check = fn(&Index<'_>) -> Vec<String>;
 
-const CHECKS: [(&str, Check); 18] = [
+const CHECKS: [(&str, Check); 19] = [
     ("nothing acknowledged is lost", delivery::check),
     ("each key has one id", identity::check),
     ("nothing withdrawn or held back arrives", withdrawal::check),
     ("keys keep their order", order::check),
     ("leases are exclusive", leases::check),
+    ("a tenant stays within its limit", tenant_limit::check),
     ("a reply is the target's", replies::check),
     ("transactions are atomic", transactions::check),
     ("sagas complete or compensate", sagas::check),

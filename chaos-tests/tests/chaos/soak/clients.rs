@@ -8,7 +8,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hub_chaos_tests::bank::ACCOUNT;
 use hub_chaos_tests::client::ApiResponse;
-use hub_chaos_tests::history::{Event, Message, Step, Withdrawal, Work};
+use hub_chaos_tests::history::{Event, MaintenanceTask, Message, Step, Withdrawal, Work};
 use hub_chaos_tests::support::DELIVERY_TIMEOUT;
 use hub_chaos_tests::{sizes, wait};
 use hyper::Method;
@@ -19,13 +19,18 @@ use super::checkouts;
 use super::content::{Content, Trouble};
 use super::services::{CHECK_BACK_PATH, SAGA_END_TYPE, decision};
 use super::world::{
-    ARCHIVE, BALANCE, DEFERRING, PULLED, PUSHED, SLOW, STRICT, SUBSCRIBERS, TOPIC, World, change,
+    ARCHIVE, BALANCE, DEFERRING, FAILING_TENANT, LIMITED, PULLED, PUSHED, SLOW, STRICT, SUBSCRIBERS, TOPIC,
+    World, change,
 };
 
 /// How many jobs of each kind may be under way. Those that hang at a frozen node must not stop the load.
 const CONCURRENCY: usize = 16;
 const ORDERING_KEYS: usize = 16;
 const BATCH_SIZE: usize = 3;
+/// Enough to pause a tenant, if they all fail.
+const FAILING_BATCH_SIZE: usize = 6;
+const BULK_SIZE: usize = 20;
+const JOB_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SAGA_STEPS: usize = 3;
 
 /// Returns once each kind of work has been done after the last fault.
@@ -57,15 +62,17 @@ pub(super) struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    fn new(world: &'a World, work: Work, number: usize) -> Self {
+    pub(super) fn new(world: &'a World, work: Work, number: usize) -> Self {
         Self { world, work, number, key: format!("{work:?}-{number}") }
     }
 
-    async fn run(self) -> anyhow::Result<()> {
+    pub(super) async fn run(self) -> anyhow::Result<()> {
         match self.work {
             Work::Plain => self.send_and_repeat().await,
             Work::Impatient => self.send_once().await,
-            Work::Batch | Work::Backlog => self.batch(BATCH_SIZE).await,
+            Work::Batch | Work::Backlog | Work::Limited => self.batch(BATCH_SIZE).await.map(drop),
+            Work::Failing => self.batch(FAILING_BATCH_SIZE).await.map(drop),
+            Work::Unwanted => self.cancel_in_bulk().await,
             Work::Ordered | Work::Strict | Work::Publication => self.send_in_order().await,
             Work::Pulled | Work::Deferred | Work::Slow => self.send().await.map(drop),
             Work::Request => self.request().await,
@@ -85,7 +92,8 @@ impl<'a> Job<'a> {
             Work::Pulled => PULLED,
             Work::Deferred => DEFERRING,
             Work::Slow => SLOW,
-            Work::Backlog => ARCHIVE,
+            Work::Limited => LIMITED,
+            Work::Backlog | Work::Unwanted => ARCHIVE,
             _ => PUSHED,
         };
         // The built-in store compresses the larger ones.
@@ -118,9 +126,12 @@ impl<'a> Job<'a> {
     /// One tenant has most of the work, so the others go ahead of it. The messages of an ordering key have
     /// different ones.
     pub(super) fn tenant(&self) -> Option<String> {
-        match self.number % 5 {
-            0 => None,
-            1 => Some(format!("small-{}", self.number)),
+        match (self.work, self.number % 5) {
+            (Work::Failing, _) => Some(FAILING_TENANT.to_owned()),
+            (Work::Limited, _) => Some("limited".to_owned()),
+            (Work::Unwanted, _) => Some(self.key.clone()),
+            (_, 0) => None,
+            (_, 1) => Some(format!("small-{}", self.number)),
             _ => Some("large".to_owned()),
         }
     }
@@ -178,7 +189,8 @@ impl<'a> Job<'a> {
         Ok(())
     }
 
-    async fn batch(&self, size: usize) -> anyhow::Result<()> {
+    /// Returns the keys of the messages.
+    async fn batch(&self, size: usize) -> anyhow::Result<Vec<String>> {
         let keys: Vec<_> = (0..size).map(|index| format!("{}.{index}", self.key)).collect();
         let messages: Vec<_> = keys.iter().map(|key| self.announce(key, None)).collect();
 
@@ -187,7 +199,7 @@ impl<'a> Job<'a> {
         for (index, key) in keys.iter().enumerate() {
             self.accepted(key, &response.body["results"][index]["id"])?;
         }
-        Ok(())
+        Ok(keys)
     }
 
     /// The second message is sent while the first is at work, or in trouble.
@@ -251,6 +263,36 @@ impl<'a> Job<'a> {
                     false => self.withdrawn(Withdrawal::Certain),
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// A bulk job cancels all messages of a tenant. The backlog around them must stay.
+    async fn cancel_in_bulk(&self) -> anyhow::Result<()> {
+        let keys = self.batch(BULK_SIZE).await?;
+
+        // So slowly that faults meet the job.
+        let filter = json!({ "service": ARCHIVE, "tenant": self.tenant() });
+        let body = json!({ "action": "cancel", "filter": filter, "rate_per_second": BULK_SIZE / 4 });
+        let api = &self.world.api;
+        let key = format!("{}.job", self.key);
+        let started = api.call_with_key(Method::POST, "/messages/jobs", Some(&key), Some(&body)).await?;
+        let path = format!("/messages/jobs/{}", started.success()?.body["id"]);
+
+        let ended = wait::until("the job finishes", DELIVERY_TIMEOUT, async || {
+            sleep(JOB_POLL_INTERVAL).await;
+            Ok(Some(api.get(&path).await?).filter(|job| job["status"] == "finished"))
+        });
+        let ended = ended.await?;
+        anyhow::ensure!(ended["failed"] == 0, "{ended}");
+
+        // After the last fault, the consumer of the backlog competes with the job.
+        let outcome = if self.world.is_healed() { Withdrawal::Unknown } else { Withdrawal::Certain };
+        for key in keys {
+            self.world.record(Event::Withdrawn { key, outcome });
+        }
+        if outcome == Withdrawal::Certain {
+            self.world.record(Event::Did(MaintenanceTask::BulkCancel));
         }
         Ok(())
     }

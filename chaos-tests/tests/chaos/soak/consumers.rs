@@ -11,9 +11,11 @@ use tokio::time::sleep;
 
 use super::content::{Delivery, Trouble};
 use super::services::WORK;
-use super::world::{ARCHIVE, PULLED, World, change};
+use super::world::{ARCHIVE, LIMITED, PULLED, World, change};
 
 pub(super) const LEASE_SECONDS: u64 = 3;
+/// Longer than any backoff of the services, so that a snooze is told from a retry.
+pub(super) const SNOOZE_SECONDS: u64 = 4;
 const EXTENDED_SECONDS: u64 = 8;
 /// How many messages all consumers together work on at a time.
 const CONCURRENCY: usize = 100;
@@ -25,7 +27,7 @@ pub(super) async fn consume(world: &World) -> anyhow::Result<()> {
     let polls = |service| {
         stream::repeat(service).then(|service| poll(world, service)).flat_map(stream::iter).boxed_local()
     };
-    let deliveries = stream::select_all([PULLED, PULLED, ARCHIVE].map(polls));
+    let deliveries = stream::select_all([PULLED, PULLED, LIMITED, LIMITED, ARCHIVE].map(polls));
     deliveries
         .for_each_concurrent(CONCURRENCY, async |delivery| {
             world.report(&delivery.id, work(world, &delivery).await)
@@ -94,13 +96,20 @@ pub(super) async fn finish(world: &World, delivery: &Delivery) -> anyhow::Result
     let (attempt, answer) = (delivery.attempt(), delivery.answer());
     let (verb, body) = match answer {
         Answer::Done => ("ack", json!({ "attempt": attempt.number })),
+        Answer::Snoozed => {
+            ("nack", json!({ "attempt": attempt.number, "snooze": true, "delay_seconds": SNOOZE_SECONDS }))
+        }
         _ => ("nack", json!({ "attempt": attempt.number, "reject": answer == Answer::Rejected })),
     };
     world.record(Event::Answered { attempt: attempt.clone(), answer });
 
-    let is_confirmed = act(world, delivery, verb, &body).await?;
-    if is_confirmed && answer == Answer::Done {
-        world.record(Event::Acked { attempt });
+    let asked_at = world.history.now();
+    if act(world, delivery, verb, &body).await? {
+        match answer {
+            Answer::Done => world.record(Event::Acked { attempt }),
+            Answer::Snoozed => world.record(Event::Snoozed { attempt, asked_at, seconds: SNOOZE_SECONDS }),
+            Answer::Failed | Answer::Rejected => {}
+        }
     }
     Ok(())
 }

@@ -25,6 +25,8 @@ pub(super) enum Trouble {
     RejectedOnce,
     /// Every attempt is rejected.
     Rejected,
+    /// The first attempt is snoozed.
+    Snoozed,
     /// The first consumer dies with the lease.
     Abandoned,
     /// Each consumer extends the lease, and works past its first end.
@@ -37,6 +39,7 @@ impl Trouble {
         match number % 31 {
             1 | 17 => Some(Self::FailsOnce),
             5 | 18 => Some(Self::NoHandler),
+            6 | 19 => Some(Self::Snoozed),
             2 => Some(Self::Abandoned),
             3 => Some(Self::RejectedOnce),
             4 => Some(Self::Slow),
@@ -58,7 +61,7 @@ pub(super) struct Delivery {
     pub(super) target_service: String,
     attempt: u32,
     publication_id: Option<String>,
-    tenant: Option<String>,
+    pub(super) tenant: Option<String>,
     content: Content,
     saga: Option<SagaFields>,
 }
@@ -105,6 +108,7 @@ impl Delivery {
         match self.trouble() {
             Some(Trouble::FailsOnce | Trouble::NoHandler) => Answer::Failed,
             Some(Trouble::RejectedOnce | Trouble::Rejected) => Answer::Rejected,
+            Some(Trouble::Snoozed) => Answer::Snoozed,
             Some(Trouble::Abandoned | Trouble::Slow) | None => Answer::Done,
         }
     }

@@ -13,7 +13,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use super::operators::{self, PAUSED};
-use super::world::{ARCHIVE, SENDER, World};
+use super::world::{ARCHIVE, LIMITED, SENDER, World};
 
 /// Waits until no message, dead letter, saga or transaction is open.
 pub(super) async fn drain(world: &World) {
@@ -38,7 +38,7 @@ async fn open_work(world: &World) -> anyhow::Result<Vec<String>> {
         let page = world.api.get(list).await?;
         open.extend(page["items"].as_array().context("a page")?.iter().map(Value::to_string));
     }
-    for service in PAUSED.into_iter().chain([ARCHIVE, SENDER]) {
+    for service in PAUSED.into_iter().chain([ARCHIVE, LIMITED, SENDER]) {
         let backlog = world.api.get(&format!("/services/{service}/backlog")).await?;
         if backlog["depth"] != 0 || backlog["dead_letters"] != 0 {
             open.push(backlog.to_string());

@@ -54,7 +54,11 @@ fn soak_on(store: Store, vacuum: Vacuum) -> anyhow::Result<()> {
     anyhow::ensure!(duration < sizes.limit, "a scenario must end within {:?}", sizes.limit);
 
     let suffix = if vacuum == Vacuum::HeldBack { "-vacuum" } else { "" };
-    let name = format!("soak-{}{suffix}-{seed}", store.name());
+    let mut name = format!("soak-{}{suffix}-{seed}", store.name());
+    // A retry must not overwrite the history of the failure.
+    if let Some(attempt) = number("NEXTEST_ATTEMPT")?.filter(|attempt| *attempt > 1) {
+        name = format!("{name}-attempt-{attempt}");
+    }
     let plan = Plan::new(seed, duration, store);
     scenario::run_concurrently(&name, async |dir| Box::pin(soak(dir, &plan, pace, vacuum)).await)
         .with_context(|| {

@@ -1,6 +1,7 @@
 //! The services that the hub calls: with messages, and with check-backs.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
@@ -16,9 +17,9 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
-use super::consumers::{self, LEASE_SECONDS};
+use super::consumers::{self, LEASE_SECONDS, SNOOZE_SECONDS};
 use super::content::{Delivery, Trouble};
-use super::world::{DEFERRING, SLOW, World};
+use super::world::{DEFERRING, FAILING_TENANT, SLOW, World};
 use crate::patterns::server::serve;
 
 /// Long enough that faults meet attempts, and that a message which comes too soon is seen to.
@@ -37,8 +38,15 @@ pub(super) async fn serve_pushes(world: &World) -> anyhow::Result<()> {
     let (queue, deferred) = mpsc::unbounded();
 
     let slow_workers = Arc::new(Semaphore::new(SLOW_WORKERS));
+    let is_tenant_down = Arc::clone(&world.is_tenant_down);
     let server = serve(listener, move |request| {
-        respond(request, Arc::clone(&history), queue.clone(), Arc::clone(&slow_workers))
+        respond(
+            request,
+            Arc::clone(&history),
+            queue.clone(),
+            Arc::clone(&slow_workers),
+            Arc::clone(&is_tenant_down),
+        )
     });
     let worker = deferred.for_each_concurrent(None, async |delivery: Delivery| {
         world.report(&delivery.id, consumers::finish(world, &delivery).await);
@@ -54,6 +62,7 @@ async fn respond(
     history: Arc<Recorder>,
     deferred: UnboundedSender<Delivery>,
     slow_workers: Arc<Semaphore>,
+    is_tenant_down: Arc<AtomicBool>,
 ) -> anyhow::Result<Response<String>> {
     let check_back = request.uri().path().strip_prefix(CHECK_BACK_PATH).and_then(|rest| rest.split_once('/'));
     if let Some((state, key)) = check_back {
@@ -99,7 +108,8 @@ async fn respond(
         tokio::time::sleep(WORK).await;
     }
 
-    let (attempt, answer) = (delivery.attempt(), delivery.answer());
+    let is_down = delivery.tenant.as_deref() == Some(FAILING_TENANT) && is_tenant_down.load(Ordering::SeqCst);
+    let (attempt, answer) = (delivery.attempt(), if is_down { Answer::Failed } else { delivery.answer() });
     let response = Response::builder();
     let response = match answer {
         Answer::Done => response.status(200),
@@ -108,6 +118,7 @@ async fn respond(
             response.status(422).header("hub-unreadable", "type")
         }
         Answer::Failed => response.status(500),
+        Answer::Snoozed => response.status(423).header("hub-snooze", SNOOZE_SECONDS),
         Answer::Rejected => response.status(422),
     };
     let reply = attempt.key.clone();

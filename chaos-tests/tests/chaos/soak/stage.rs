@@ -15,7 +15,7 @@ use super::plan::{Role, Store};
 pub(super) const NODES: usize = 3;
 
 /// Everything ages within minutes, so that deletions, purges and snapshots meet the faults.
-const SETTINGS: [&str; 5] = [
+const SETTINGS: [&str; 6] = [
     // No node may be frozen for longer: it could store a copy again that has been deleted meanwhile.
     "messages.retention=60s",
     "messages.key_retention=5m",
@@ -23,6 +23,8 @@ const SETTINGS: [&str; 5] = [
     // To drop old entries, a node pads its log to a whole file. Doing that every minute would be most of its
     // work.
     "raft.log_age=10m",
+    // A leader that was elected after an emptied node has joined leaves the former member to this timeout.
+    "raft.remove_dead_after=45s",
     // Nobody reaches this limit, but it makes the nodes count every message, with servers in Redis.
     "limits.caller_per_second=100000",
 ];

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
@@ -10,7 +11,7 @@ use hub_chaos_tests::address;
 use hub_chaos_tests::bank::Bank;
 use hub_chaos_tests::client::Client;
 use hub_chaos_tests::cluster::Cluster;
-use hub_chaos_tests::history::{Event, Recorder};
+use hub_chaos_tests::history::{Event, Recorder, TENANT_LIMIT};
 use hub_chaos_tests::test_dir::TestDir;
 use hyper::Method;
 use serde_json::{Value, json};
@@ -27,10 +28,14 @@ pub(super) const DEFERRING: &str = "deferring";
 /// It has few workers, and a slow handler.
 pub(super) const SLOW: &str = "slow";
 pub(super) const PULLED: &str = "pulled";
+/// A pull service with a limit for each tenant. An operator has set it, and the service asks for another one.
+pub(super) const LIMITED: &str = "limited";
 /// A pull service that nobody polls before the last fault is over.
 pub(super) const ARCHIVE: &str = "archive";
 pub(super) const TOPIC: &str = "events";
 pub(super) const SUBSCRIBERS: [&str; 3] = [PUSHED, DEFERRING, PULLED];
+/// The tenant of [`PUSHED`] whose endpoint is down from time to time.
+pub(super) const FAILING_TENANT: &str = "failing";
 pub(super) const BALANCE: i64 = 1_000_000;
 
 /// After this time, a request is repeated at the next node.
@@ -46,6 +51,8 @@ pub(super) struct World {
     pub(super) history: Arc<Recorder>,
     /// The port of all pushed services. `serve_pushes` takes connections from it.
     pub(super) listener: std::net::TcpListener,
+    /// Whether every message of [`FAILING_TENANT`] fails at the moment.
+    pub(super) is_tenant_down: Arc<AtomicBool>,
     pub(super) banks: [Bank; 2],
     pub(super) token: String,
     pub(super) folder: PathBuf,
@@ -61,7 +68,7 @@ impl World {
         };
         let api = api_of(SENDER)?;
         let mut consumers = HashMap::new();
-        for service in [DEFERRING, PULLED, ARCHIVE] {
+        for service in [DEFERRING, PULLED, LIMITED, ARCHIVE] {
             consumers.insert(service, api_of(service)?);
         }
 
@@ -81,6 +88,9 @@ impl World {
         }
         api.register_pull(PULLED).await?;
         api.register_pull(ARCHIVE).await?;
+        api.register_pull(LIMITED).await?;
+        let limit = json!({ "delivery": { "tenant_concurrency": TENANT_LIMIT } });
+        api.call(Method::PATCH, &format!("/services/{LIMITED}"), Some(&limit)).await?.success()?;
 
         api.put(&format!("/topics/{TOPIC}")).await?;
         for subscriber in SUBSCRIBERS {
@@ -93,6 +103,7 @@ impl World {
             consumers,
             history: Arc::new(history),
             listener,
+            is_tenant_down: Arc::default(),
             banks,
             token,
             folder,
