@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hub_core::error::code;
+use hub_core::id::MessageId;
 use message_hub_client::Problem;
 use serde::Deserialize;
 use serde_json::Value;
@@ -19,6 +20,9 @@ pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The backoff before another try if the hub does not name one.
 pub(crate) const DEFAULT_BACKOFF: Duration = Duration::from_secs(1);
+
+/// The hub's id of a message, or why it has not accepted it.
+pub(crate) type MessageOutcome = Result<MessageId, Box<Problem>>;
 
 #[derive(Deserialize)]
 pub(crate) struct BatchResponse {
@@ -55,16 +59,15 @@ pub(crate) fn atomic_results(problem: &Problem, count: usize) -> Option<Vec<Valu
     (is_batch_refusal(problem) && results.len() == count).then(|| results.clone())
 }
 
-/// The problem of each of the `count` messages that has one; `None` if the response does not match the
-/// request.
-pub(crate) fn parse_results(results: Vec<Value>, count: usize) -> Option<Vec<Option<Problem>>> {
+/// The outcome of each of the `count` messages; `None` if the response does not match the request.
+pub(crate) fn parse_results(results: Vec<Value>, count: usize) -> Option<Vec<MessageOutcome>> {
     if results.len() != count {
         return None;
     }
 
     let parse = |result: Value| match result.get("id") {
-        Some(_) => Some(None),
-        None => serde_json::from_value(result).ok().map(Some),
+        Some(id) => MessageId::deserialize(id).ok().map(Ok),
+        None => serde_json::from_value(result).ok().map(Err),
     };
     results.into_iter().map(parse).collect()
 }

@@ -15,19 +15,18 @@ use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_storage::rabbitmq::bridge::{Consumer, Delivery, Publication, QueueVerdict, Session};
 use message_hub_client::{Call, Error, MessageInput, Problem, source};
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
-use super::convert::{self, BatchItem, Caller};
+use super::convert::{self, AmqpCaller, BatchItem};
 use super::prefetch::{MAX_PREFETCH, Prefetch};
-use super::replies::Request;
+use super::replies::InboundRequest;
 use super::routes::InboundRoute;
 use super::supervisor::{RouteError, Supervisor};
 use crate::batch_policy::{
-    BATCH_PATH, BatchResponse, MAX_BATCH_BYTES, atomic_results, is_batch_refusal, is_key_reused,
-    may_accept_smaller,
+    BATCH_PATH, BatchResponse, MAX_BATCH_BYTES, MessageOutcome, atomic_results, is_batch_refusal,
+    is_key_reused, may_accept_smaller, parse_results,
 };
 use crate::{Failure, output};
 
@@ -46,13 +45,10 @@ pub(super) struct Inbound<'a> {
     route: InboundRoute,
     supervisor: Supervisor<'a>,
     /// Where the messages go whose callers wait for a reply.
-    requests: Option<Sender<Request>>,
+    requests: Option<Sender<InboundRequest>>,
     /// Whether the queue of the current connection is known to be no stream.
     is_no_stream: Cell<bool>,
 }
-
-/// The hub's id of a message, or why it has not accepted it.
-type Outcome = Result<MessageId, Box<Problem>>;
 
 /// A message that the hub does not have yet.
 struct Pending {
@@ -64,7 +60,7 @@ impl<'a> Inbound<'a> {
     pub(super) const fn new(
         supervisor: Supervisor<'a>,
         route: InboundRoute,
-        requests: Option<Sender<Request>>,
+        requests: Option<Sender<InboundRequest>>,
     ) -> Self {
         Self { route, supervisor, requests, is_no_stream: Cell::new(false) }
     }
@@ -310,7 +306,7 @@ impl<'a> Inbound<'a> {
         &self,
         consumer: &Consumer,
         delivery: &Delivery,
-        caller: Option<Caller>,
+        caller: Option<AmqpCaller>,
     ) -> Result<(), RouteError> {
         self.supervisor.monitor.skipped.inc();
         consumer.ack(delivery).await?;
@@ -318,10 +314,10 @@ impl<'a> Inbound<'a> {
         Ok(())
     }
 
-    async fn reply(&self, caller: Option<Caller>, id: Result<MessageId, String>) {
+    async fn reply(&self, caller: Option<AmqpCaller>, id: Result<MessageId, String>) {
         if let Some((requests, caller)) = self.requests.as_ref().zip(caller) {
             // Only a stop ends the replies before the route.
-            drop(requests.send(Request { id, caller }).await);
+            drop(requests.send(InboundRequest { id, caller }).await);
         }
     }
 
@@ -363,7 +359,7 @@ impl<'a> Inbound<'a> {
         Ok(())
     }
 
-    async fn send(&self, part: &[Pending]) -> Result<Vec<Outcome>, RouteError> {
+    async fn send(&self, part: &[Pending]) -> Result<Vec<MessageOutcome>, RouteError> {
         let (messages, contexts): (Vec<_>, Vec<_>) =
             part.iter().map(|one| (one.item.message.as_str(), &one.item.context)).unzip();
         let body = format!(r#"{{"messages":[{}],"contexts":{}}}"#, messages.join(","), json!(contexts));
@@ -377,8 +373,7 @@ impl<'a> Inbound<'a> {
             Err(error) => return Err(error.into()),
         };
 
-        let outcomes: Option<Vec<_>> = results.into_iter().map(parse_outcome).collect();
-        outcomes.filter(|outcomes| outcomes.len() == part.len()).ok_or(RouteError::Mismatch)
+        parse_results(results, part.len()).ok_or(RouteError::Mismatch)
     }
 
     /// Acks the messages that have ended, and removes them from `part`. Returns why others have not.
@@ -387,7 +382,7 @@ impl<'a> Inbound<'a> {
         session: &Session,
         consumer: &Consumer,
         part: &mut Vec<Pending>,
-        outcomes: Vec<Outcome>,
+        outcomes: Vec<MessageOutcome>,
     ) -> Result<Option<RouteError>, RouteError> {
         let accepts_all = outcomes.iter().all(Result::is_ok);
         if let Some(last) = part.last().filter(|_| accepts_all) {
@@ -428,7 +423,7 @@ impl<'a> Inbound<'a> {
 
     /// The hub also compares the metadata, but a publisher's retry often has other headers. If the first
     /// message cannot be read, the refusal stands, and the error queue keeps this one.
-    async fn find_repeated(&self, item: &BatchItem, problem: Box<Problem>) -> Outcome {
+    async fn find_repeated(&self, item: &BatchItem, problem: Box<Problem>) -> MessageOutcome {
         let Some(id) = problem.message_id.as_ref().and_then(|id| id.parse().ok()).map(MessageId) else {
             return Err(problem);
         };
@@ -518,13 +513,6 @@ async fn needs_other_prefetch(
         return batch.len() == count;
     }
     prefetch.is_too_high()
-}
-
-fn parse_outcome(result: Value) -> Option<Outcome> {
-    match result.get("id") {
-        Some(id) => MessageId::deserialize(id).ok().map(Ok),
-        None => serde_json::from_value(result).ok().map(Err),
-    }
 }
 
 fn reason(problem: &Problem) -> String {

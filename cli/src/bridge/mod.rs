@@ -30,7 +30,7 @@ use monitor::RouteMonitor;
 use outbound::Outbound;
 use prefetch::MAX_PREFETCH;
 use prometheus::Registry;
-use replies::Replies;
+use replies::ReplyPublisher;
 use routes::Routes;
 use secrecy::SecretString;
 use supervisor::{Bridge, Supervisor};
@@ -125,7 +125,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         if let Some(templates) = route.reply.get() {
             let (sender, mut receiver) = mpsc::channel(MAX_PREFETCH.into());
             let publisher =
-                Replies::new(supervise(format!("replies for {}", route.name()))?, templates.clone());
+                ReplyPublisher::new(supervise(format!("replies for {}", route.name()))?, templates.clone());
             replies.push(publisher.run(stream::poll_fn(move |context| receiver.poll_recv(context))));
             requests = Some(sender);
         }

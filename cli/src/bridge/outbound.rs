@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::convert::{self, MessageField};
 use super::leases::{EXTEND_INTERVAL, Leases};
-use super::requests::{ReplyReceiver, Requests};
+use super::requests::{OutboundRequests, ReplyReceiver};
 use super::routes::OutboundRoute;
 use super::supervisor::{RouteError, Supervisor};
 use crate::Failure;
@@ -46,7 +46,7 @@ pub(super) struct Outbound<'a> {
 
 /// Where a route that waits for replies leaves its confirmed messages.
 struct RequestQueue<'a> {
-    requests: &'a Requests<'a>,
+    requests: &'a OutboundRequests<'a>,
     confirmed: UnboundedSender<(ReceivedMessage<'static>, ReplyReceiver)>,
 }
 
@@ -84,7 +84,7 @@ impl<'a> Outbound<'a> {
         };
 
         let replies = publisher.consume_replies().await?;
-        let requests = Requests::new(&self.supervisor, mapping, self.route.content_type.as_ref());
+        let requests = OutboundRequests::new(&self.supervisor, mapping, self.route.content_type.as_ref());
         let (confirmed, open) = mpsc::unbounded();
 
         let queue = RequestQueue { requests: &requests, confirmed };

@@ -14,7 +14,7 @@ use message_hub_client::{MessageStatus, MessageView};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use super::convert::{Caller, Reply, ReplyTemplates};
+use super::convert::{AmqpCaller, Reply, ReplyTemplates};
 use super::monitor::RouteMonitor;
 use super::supervisor::{RouteError, Supervisor};
 use crate::Failure;
@@ -32,16 +32,16 @@ const BATCH_SIZE: usize = 100;
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A request that the bridge has acked.
-pub(super) struct Request {
+pub(super) struct InboundRequest {
     /// Its id at the hub, or why the hub does not have it.
     pub(super) id: Result<MessageId, String>,
-    pub(super) caller: Caller,
+    pub(super) caller: AmqpCaller,
 }
 
 /// Reports a reply as lost if the bridge ends while it waits for that.
-struct Unanswered<'a>(Option<&'a RouteMonitor>);
+struct LostReplyGuard<'a>(Option<&'a RouteMonitor>);
 
-impl Drop for Unanswered<'_> {
+impl Drop for LostReplyGuard<'_> {
     fn drop(&mut self) {
         if let Some(monitor) = self.0 {
             monitor.record_refusal(
@@ -51,7 +51,7 @@ impl Drop for Unanswered<'_> {
     }
 }
 
-pub(super) struct Replies<'a> {
+pub(super) struct ReplyPublisher<'a> {
     supervisor: Supervisor<'a>,
     templates: ReplyTemplates,
     /// For the first poll of each request. Most replies arrive within it, so slow ones cannot crowd them out.
@@ -59,14 +59,14 @@ pub(super) struct Replies<'a> {
     later_polls: Semaphore,
 }
 
-impl<'a> Replies<'a> {
+impl<'a> ReplyPublisher<'a> {
     pub(super) fn new(supervisor: Supervisor<'a>, templates: ReplyTemplates) -> Self {
         Self { supervisor, templates, first_polls: Semaphore::new(POLLS), later_polls: Semaphore::new(POLLS) }
     }
 
     /// Runs until the requests have ended and all have their replies, or a stop finds it without a
     /// connection.
-    pub(super) async fn run(self, requests: impl Stream<Item = Request>) -> Result<(), Failure> {
+    pub(super) async fn run(self, requests: impl Stream<Item = InboundRequest>) -> Result<(), Failure> {
         let (sender, replies) = mpsc::channel(BATCH_SIZE);
         let waiting = requests
             .map(|request| self.wait(request))
@@ -82,14 +82,14 @@ impl<'a> Replies<'a> {
         }
     }
 
-    async fn wait(&self, Request { id, caller }: Request) -> Option<Publication> {
+    async fn wait(&self, InboundRequest { id, caller }: InboundRequest) -> Option<Publication> {
         let monitor = &self.supervisor.monitor;
-        let mut unanswered = Unanswered(Some(monitor));
+        let mut guard = LostReplyGuard(Some(monitor));
         let reply = match id {
             Ok(id) => self.poll(id).await,
             Err(reason) => Reply::Error(reason),
         };
-        unanswered.0.take();
+        guard.0.take();
 
         let publication = caller.reply(&reply, &self.templates).or_else(|error| {
             let error = format!("the reply does not fit the route's template: {error}");

@@ -25,7 +25,15 @@ const MAX_OPEN: usize = 100;
 
 pub(super) type ReplyReceiver = oneshot::Receiver<Result<Reply, ConvertError>>;
 
-pub(super) struct Requests<'a> {
+/// Why a request has no reply for the hub.
+enum NoReply {
+    /// None has arrived, so the service may not have done its work.
+    Missing(String),
+    /// One has arrived, but the hub cannot keep it.
+    Unusable(String),
+}
+
+pub(super) struct OutboundRequests<'a> {
     supervisor: &'a Supervisor<'a>,
     mapping: &'a ReplyMapping,
     content_type: Option<&'a ContentType>,
@@ -34,7 +42,7 @@ pub(super) struct Requests<'a> {
     ended: Notify,
 }
 
-impl<'a> Requests<'a> {
+impl<'a> OutboundRequests<'a> {
     pub(super) fn new(
         supervisor: &'a Supervisor<'a>,
         mapping: &'a ReplyMapping,
@@ -95,31 +103,40 @@ impl<'a> Requests<'a> {
                 }
             }
         };
-        let outcome = tokio::select! {
-            outcome = timeout(self.mapping.timeout(), receiver) => outcome,
+        let reply = tokio::select! {
+            reply = self.wait(receiver) => reply,
             never = keep_lease => never,
         };
         self.ended.notify_one();
 
-        let result = match outcome {
-            Ok(Ok(Ok(Reply::Result(reply)))) if reply.get().len() > MAX_REPLY_BYTES => {
-                self.ack_without_reply(&message, "the reply has more than 64 KiB").await
-            }
-            Ok(Ok(Ok(Reply::Result(reply)))) => self.ack(&message, &reply, false).await,
-            Ok(Ok(Ok(Reply::Error(reason)))) => leases.reject(&message, &reason).await,
-            Ok(Ok(Err(error))) => {
-                self.ack_without_reply(&message, &format!("the reply cannot be read: {error}")).await
-            }
-            Ok(Err(oneshot::Canceled)) => {
-                self.retry(&message, "the connection to the broker was lost before the reply").await
-            }
-            Err(_) => {
-                let seconds = self.mapping.timeout().as_secs();
-                self.retry(&message, &format!("no reply within the route's {seconds} seconds")).await
-            }
+        let result = match reply {
+            Ok(Reply::Result(reply)) => self.ack(&message, &reply, false).await,
+            Ok(Reply::Error(reason)) => leases.reject(&message, &reason).await,
+            Err(NoReply::Unusable(reason)) => self.ack_without_reply(&message, &reason).await,
+            Err(NoReply::Missing(reason)) => self.retry(&message, &reason).await,
         };
         if let Err(error) = result {
             self.supervisor.record_failure(&error);
+        }
+    }
+
+    async fn wait(&self, receiver: ReplyReceiver) -> Result<Reply, NoReply> {
+        let limit = self.mapping.timeout();
+        let Ok(received) = timeout(limit, receiver).await else {
+            return Err(NoReply::Missing(format!("no reply within the route's {} seconds", limit.as_secs())));
+        };
+        let Ok(read) = received else {
+            return Err(NoReply::Missing(
+                "the connection to the broker was lost before the reply".to_owned(),
+            ));
+        };
+
+        match read {
+            Ok(Reply::Result(reply)) if reply.get().len() > MAX_REPLY_BYTES => {
+                Err(NoReply::Unusable("the reply has more than 64 KiB".to_owned()))
+            }
+            Ok(reply) => Ok(reply),
+            Err(error) => Err(NoReply::Unusable(format!("the reply cannot be read: {error}"))),
         }
     }
 

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::entry::{ParsedRow, Refusal, storable};
 use super::saga::{Ignored, SagaOutcome, SagaRequest};
-use crate::batch_policy::{is_batch_refusal, is_key_reused};
+use crate::batch_policy::{MessageOutcome, is_batch_refusal, is_key_reused};
 use crate::output;
 
 const MAX_BACKOFF_SECONDS: u32 = 30;
@@ -92,7 +92,7 @@ impl Batch {
             SagaOutcome::Unknown(problem) => {
                 self.outcomes[index] = SendOutcome::SetAside(Refusal::until_corrected(&describe(&problem)));
             }
-            SagaOutcome::Refused(problem) => self.record(&[index], vec![Some(problem)]),
+            SagaOutcome::Refused(problem) => self.record(&[index], vec![Err(Box::new(problem))]),
         }
     }
 
@@ -117,22 +117,22 @@ impl Batch {
     }
 
     /// Takes the hub's problem with each row of a request; `None` if it is accepted.
-    pub(super) fn record(&mut self, part: &[usize], results: Vec<Option<Problem>>) {
+    pub(super) fn record(&mut self, part: &[usize], results: Vec<MessageOutcome>) {
         let mut again = Vec::new();
         for (&index, result) in part.iter().zip(results) {
             match result {
-                None => self.outcomes[index] = SendOutcome::Accepted,
-                Some(problem) if is_expired(&problem) => self.outcomes[index] = SendOutcome::Expired,
+                Ok(_) => self.outcomes[index] = SendOutcome::Accepted,
+                Err(problem) if is_expired(&problem) => self.outcomes[index] = SendOutcome::Expired,
                 // Another row was at fault, or the target may have room for fewer rows.
-                Some(problem) if part.len() > 1 && (is_batch_refusal(&problem) || problem.status == 429) => {
+                Err(problem) if part.len() > 1 && (is_batch_refusal(&problem) || problem.status == 429) => {
                     again.push(index)
                 }
                 // A retry would succeed once the hub has forgotten the key, and deliver what the key was to
                 // prevent.
-                Some(problem) if is_key_reused(&problem) => {
+                Err(problem) if is_key_reused(&problem) => {
                     self.refuse(index, Refusal::until_corrected(&describe(&problem)));
                 }
-                Some(problem) => {
+                Err(problem) => {
                     let reason = describe(&problem);
                     if problem.status == 429 {
                         self.full_targets.insert(self.entries[index].target.clone(), reason.clone());
@@ -248,6 +248,7 @@ fn backoff_seconds(id: i64, attempts: u32) -> f64 {
 #[cfg(test)]
 mod tests {
     use hub_core::error::code;
+    use hub_core::id::MessageId;
     use hub_core::message::MessageContext;
     use hub_storage::outgoing::Row;
     use proptest::prelude::*;
@@ -308,14 +309,18 @@ mod tests {
             }
 
             let results = part.iter().map(|&index| match rows[index] {
-                _ if is_stored => None,
-                TestRow { is_invalid: true, .. } => Some(Problem { status: 422, ..Problem::default() }),
+                _ if is_stored => Ok(MessageId(uuid::Uuid::nil())),
+                TestRow { is_invalid: true, .. } => {
+                    Err(Box::new(Problem { status: 422, ..Problem::default() }))
+                }
                 TestRow { is_limited: true, .. } if is_valid => {
-                    Some(Problem { status: 429, ..Problem::default() })
+                    Err(Box::new(Problem { status: 429, ..Problem::default() }))
                 }
-                _ => {
-                    Some(Problem { status: 422, code: code::BATCH_REFUSED.to_string(), ..Problem::default() })
-                }
+                _ => Err(Box::new(Problem {
+                    status: 422,
+                    code: code::BATCH_REFUSED.to_string(),
+                    ..Problem::default()
+                })),
             });
             batch.record(&part, results.collect());
         }

@@ -126,7 +126,7 @@ impl Sender {
                     batch.split(part)
                 }
                 Err(Error::Refused(problem)) if concerns_row(&problem) => {
-                    batch.record(&part, vec![Some(*problem)])
+                    batch.record(&part, vec![Err(problem)])
                 }
                 Err(error) => return Err(error.into()),
             }

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use super::body::{self, Decoded};
 use super::loops::{self, Publisher};
 use super::mapping::{Fields, Source};
-use super::{CONTENT_TYPE, Caller, ConvertError, TENANT, hash, is_reserved};
+use super::{AmqpCaller, CONTENT_TYPE, ConvertError, TENANT, hash, is_reserved};
 use crate::batch_policy::MAX_BATCH_BYTES;
 use crate::bridge::routes::{InboundRoute, ReplyOption};
 
@@ -27,7 +27,7 @@ pub(in crate::bridge) struct BatchItem {
     /// It has no idempotency key if the message has no id.
     pub(in crate::bridge) context: MessageContext,
     /// Who waits for the reply.
-    pub(in crate::bridge) caller: Option<Caller>,
+    pub(in crate::bridge) caller: Option<AmqpCaller>,
     pub(in crate::bridge) dropped: Vec<Dropped>,
     deliver_at: Option<Timestamp>,
     expires_at: Option<Timestamp>,
@@ -84,7 +84,7 @@ pub(in crate::bridge) fn to_hub(
     // Each field comes from the route's mapping, or else from its usual place.
     let Decoded { content: body, content_type } = body::decode(message, route.content_type.as_ref())?;
     let (map, fields) = (&route.map, Fields { message, body: &body });
-    let id = fields.label(map.id.as_ref())?.or_else(|| message.id.map(String::from));
+    let id = message_id(&fields, route)?;
     let message_type = fields.label(map.message_type.as_ref())?.unwrap_or_else(|| usual_type(message, route));
     let tenant = match fields.label(map.tenant.as_ref())? {
         None => fields.label(Some(&Source::optional_header(TENANT)))?,
@@ -115,7 +115,7 @@ pub(in crate::bridge) fn to_hub(
         tracestate: header("tracestate"),
         correlation_id: None,
     };
-    let caller = route.reply.get().and_then(|_| Caller::of(message, id, content_type.clone()));
+    let caller = route.reply.get().and_then(|_| AmqpCaller::of(message, id, content_type.clone()));
 
     let input = MessageInput {
         message_type: Some(message_type),
@@ -142,14 +142,18 @@ pub(in crate::bridge) fn to_hub(
 pub(in crate::bridge) fn caller_of_refused(
     message: &AmqpMessage<'_>,
     route: &InboundRoute,
-) -> Option<Caller> {
+) -> Option<AmqpCaller> {
     route.reply.get()?;
     let decoded = body::decode(message, route.content_type.as_ref()).ok();
     let fields =
         Fields { message, body: decoded.as_ref().map_or(RawValue::NULL, |decoded| &decoded.content) };
 
-    let id = fields.label(route.map.id.as_ref()).ok().flatten().or_else(|| message.id.map(String::from));
-    Caller::of(message, id, None)
+    let id = message_id(&fields, route).unwrap_or_else(|_| message.id.map(String::from));
+    AmqpCaller::of(message, id, None)
+}
+
+fn message_id(fields: &Fields<'_>, route: &InboundRoute) -> Result<Option<String>, ConvertError> {
+    Ok(fields.label(route.map.id.as_ref())?.or_else(|| fields.message.id.map(String::from)))
 }
 
 /// The fields that all messages of a route share.

@@ -19,7 +19,7 @@ pub(super) use self::body::ContentType;
 pub(super) use self::inbound::{BatchItem, Dropped, addressed, caller_of_refused, to_hub};
 pub(super) use self::mapping::{Mapping, Source};
 pub(super) use self::outbound::{MessageField, is_skipped, to_amqp};
-pub(super) use self::reply::{Caller, Reply, ReplyMapping, ReplyTemplates};
+pub(super) use self::reply::{AmqpCaller, Reply, ReplyMapping, ReplyTemplates};
 pub(super) use self::template::Template;
 use crate::batch_policy::MAX_BATCH_BYTES;
 

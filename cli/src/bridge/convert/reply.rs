@@ -47,14 +47,14 @@ enum ErrorVariable {
 
 /// An AMQP program that waits for a reply.
 #[derive(Debug)]
-pub(in crate::bridge) struct Caller {
+pub(in crate::bridge) struct AmqpCaller {
     reply_to: String,
     correlation_id: Option<String>,
     request_id: Option<String>,
     content_type: Option<ContentType>,
 }
 
-impl Caller {
+impl AmqpCaller {
     /// `None` if the message asks for no reply.
     pub(super) fn of(
         request: &AmqpMessage<'_>,
