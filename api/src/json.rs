@@ -4,7 +4,8 @@ mod merge_patch;
 mod shape;
 
 pub use merge_patch::merge_patch;
-pub use shape::{Fields, Shape, first_items, shape_of};
+use shape::first_items;
+pub use shape::{Fields, Shape, shape_of};
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

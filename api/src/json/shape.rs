@@ -113,7 +113,7 @@ impl<'de> Visitor<'de> for BorrowedKey {
 ///
 /// # Errors
 /// The text is not a JSON array.
-pub fn first_items(text: &str, max: usize) -> Result<(Vec<&RawValue>, usize), serde_json::Error> {
+pub(super) fn first_items(text: &str, max: usize) -> Result<(Vec<&RawValue>, usize), serde_json::Error> {
     let mut deserializer = serde_json::Deserializer::from_str(text);
     let items = deserializer.deserialize_seq(FirstItems { max })?;
     deserializer.end()?;

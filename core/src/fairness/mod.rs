@@ -8,8 +8,8 @@
 //!
 //! All of this is pure, and lives in one node's memory. The stores have what is needed to build it again.
 
+mod flow_queue;
 mod key;
-mod line;
 mod pauses;
 mod plan;
 mod room;
@@ -17,8 +17,8 @@ mod rules;
 mod sample;
 mod scheduler;
 
+pub use flow_queue::Head;
 pub use key::{FlowCounts, FlowKey, TenantKey};
-pub use line::Head;
 pub use pauses::{Attribution, PausedTenant, TenantCall, TenantOutcome, TenantPauses};
 pub use plan::{Plan, Share, ShareResult};
 pub use room::{BacklogRoom, Measurement};

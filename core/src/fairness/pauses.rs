@@ -139,7 +139,7 @@ impl Pause {
 
 /// A tenant that has failed lately.
 #[derive(Debug, Default)]
-struct Failing {
+struct TenantFailures {
     /// The messages and instances that have failed since its last success.
     messages: HashSet<uuid::Uuid>,
     instances: Vec<InstanceId>,
@@ -150,7 +150,7 @@ struct Failing {
 /// The failing tenants of one target, as one node sees them.
 #[derive(Debug, Default)]
 pub struct TenantPauses {
-    failing: HashMap<TenantKey, Failing>,
+    failing: HashMap<TenantKey, TenantFailures>,
     pauses: HashMap<TenantKey, Pause>,
     /// The keys of `pauses`, which every claim needs.
     paused: OrdSet<TenantKey>,
@@ -197,7 +197,11 @@ impl TenantPauses {
         if call.outcome == TenantOutcome::Success {
             self.resume(call.tenant);
             if let Some(failing) = self.failing.get_mut(&call.tenant) {
-                *failing = Failing { last_success: Some(now), last_failure: now, ..Failing::default() };
+                *failing = TenantFailures {
+                    last_success: Some(now),
+                    last_failure: now,
+                    ..TenantFailures::default()
+                };
             }
             return Attribution::Service;
         }

@@ -4,8 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 
+use super::flow_queue::{FlowQueue, SenderQueue};
 use super::key::SenderKey;
-use super::line::{Line, SenderLine};
 use super::scheduler::Version;
 use super::{FlowCounts, FlowKey, Head, HeldBack};
 use crate::message::Priority;
@@ -85,15 +85,15 @@ impl<'a> Planner<'a> {
     }
 
     /// Gives free places to the flows of one priority.
-    pub(super) fn serve(&mut self, priority: Priority, line: &Line) {
+    pub(super) fn serve(&mut self, priority: Priority, queue: &FlowQueue) {
         if self.free == 0 {
             return;
         }
 
         let mut flows = HashMap::new();
         let mut senders = BinaryHeap::new();
-        for (sender, of_sender) in line.senders() {
-            let candidates = self.candidates(priority, line, of_sender);
+        for (sender, of_sender) in queue.senders() {
+            let candidates = self.candidates(priority, queue, of_sender);
             senders.extend(self.sender_rank(sender, of_sender.turn, &candidates));
             flows.insert(sender, candidates);
         }
@@ -108,7 +108,7 @@ impl<'a> Planner<'a> {
             if !self.is_held_back(flow) {
                 let position = *positions.entry(flow).or_insert(self.shares.len());
                 self.give_place(priority, flow, position);
-                candidates.extend(self.rank(priority, line, flow, turn).map(|rank| Reverse((rank, flow))));
+                candidates.extend(self.rank(priority, queue, flow, turn).map(|rank| Reverse((rank, flow))));
             }
             senders.extend(self.sender_rank(sender, sender_turn, candidates));
         }
@@ -130,12 +130,12 @@ impl<'a> Planner<'a> {
     }
 
     /// The flows of a sender that can win a place. Those behind as many idle flows as there are places
-    /// cannot, so a long line costs no more than a short one.
-    fn candidates(&self, priority: Priority, line: &Line, of_sender: &SenderLine) -> Candidates {
+    /// cannot, so a long queue costs no more than a short one.
+    fn candidates(&self, priority: Priority, queue: &FlowQueue, of_sender: &SenderQueue) -> Candidates {
         let mut candidates = Candidates::new();
         let mut idle = 0;
         for (turn, flow) in &of_sender.flows {
-            let Some(rank) = self.rank(priority, line, *flow, *turn) else { continue };
+            let Some(rank) = self.rank(priority, queue, *flow, *turn) else { continue };
             candidates.push(Reverse((rank, *flow)));
 
             idle += u32::from(rank.in_progress == 0);
@@ -147,8 +147,8 @@ impl<'a> Planner<'a> {
     }
 
     /// `None` if the flow can use no further place.
-    fn rank(&self, priority: Priority, line: &Line, flow: FlowKey, turn: Version) -> Option<Rank> {
-        let waiting = line.get(flow).filter(|_| !self.is_held_back(flow))?;
+    fn rank(&self, priority: Priority, queue: &FlowQueue, flow: FlowKey, turn: Version) -> Option<Rank> {
+        let waiting = queue.get(flow).filter(|_| !self.is_held_back(flow))?;
         let is_guess = self.planned.get(&(priority, flow)).is_some_and(|count| *count >= waiting.expected);
 
         (!is_guess || waiting.may_have_more).then(|| Rank {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::line::{Line, Waiting};
+use super::flow_queue::{FlowQueue, Waiting};
 use super::plan::Planner;
 use super::{FlowCounts, FlowKey, Head, HeldBack, Plan, Share, ShareResult, TenantKey};
 use crate::id::RequestId;
@@ -28,7 +28,7 @@ impl Version {
 #[derive(Debug, Default)]
 pub struct Scheduler {
     /// None of them is empty.
-    lines: BTreeMap<Priority, Line>,
+    queues: BTreeMap<Priority, FlowQueue>,
     /// The plans that the store has not carried out yet. Their places count as in progress.
     pending: HashMap<RequestId, Vec<Share>>,
     version: Version,
@@ -45,16 +45,16 @@ impl Scheduler {
     /// Records a message that is due, and has no claim.
     pub fn add(&mut self, priority: Priority, flow: FlowKey, message: Head) {
         let updated = self.version.advance();
-        let line = self.lines.entry(priority).or_default();
+        let queue = self.queues.entry(priority).or_default();
 
         let new = Waiting { head: message, expected: 1, may_have_more: false, updated };
-        let waiting = line.get(flow).map_or(new, |known| Waiting {
+        let waiting = queue.get(flow).map_or(new, |known| Waiting {
             head: known.head.min(message),
             expected: known.expected.saturating_add(1),
             updated,
             ..known
         });
-        line.put(flow, waiting);
+        queue.put(flow, waiting);
     }
 
     /// Takes the heads of all due flows, as the store had them after `as_of`. Returns whether any flow is
@@ -65,12 +65,12 @@ impl Scheduler {
 
         let mut has_new_flow = false;
         for (priority, flow, head) in heads {
-            let line = self.lines.entry(priority).or_default();
-            let expected = line.get(flow).map(|known| known.expected);
+            let queue = self.queues.entry(priority).or_default();
+            let expected = queue.get(flow).map(|known| known.expected);
             has_new_flow |= expected.is_none();
 
             let (expected, updated) = (expected.unwrap_or(1), self.version.advance());
-            line.put(flow, Waiting { head, expected, may_have_more: true, updated });
+            queue.put(flow, Waiting { head, expected, may_have_more: true, updated });
         }
 
         self.record_drained(as_of);
@@ -79,28 +79,28 @@ impl Scheduler {
 
     /// Records that the store had no due message left at some time after `as_of`.
     pub fn record_drained(&mut self, as_of: Version) {
-        self.lines.retain(|_, line| {
-            line.remove_up_to(as_of);
-            !line.is_empty()
+        self.queues.retain(|_, queue| {
+            queue.remove_up_to(as_of);
+            !queue.is_empty()
         });
     }
 
     /// Whether a claim by due times could be unfair.
     #[must_use]
     pub fn has_several_flows(&self) -> bool {
-        let mut flows = self.lines.values().flat_map(Line::by_due).map(|(_, flow)| flow);
+        let mut flows = self.queues.values().flat_map(FlowQueue::by_due).map(|(_, flow)| flow);
         flows.next().is_some_and(|first| flows.any(|other| other != first))
     }
 
     /// When the first waiting message of the flows for which `counts` is true became due.
     pub fn first_due(&self, counts: impl Fn(FlowKey) -> bool) -> Option<Timestamp> {
-        self.lines.values().filter_map(|line| first_due(line, &counts)).min()
+        self.queues.values().filter_map(|queue| first_due(queue, &counts)).min()
     }
 
     /// The first due message of a flow and a priority.
     #[must_use]
     pub fn head(&self, priority: Priority, flow: FlowKey) -> Option<Head> {
-        Some(self.lines.get(&priority)?.get(flow)?.head)
+        Some(self.queues.get(&priority)?.get(flow)?.head)
     }
 
     /// Divides `count` places. End the plan with [`Self::finish`], also if its claim fails.
@@ -118,13 +118,13 @@ impl Scheduler {
         // A flow that is held back must not age its priority.
         let is_eligible = |flow| !planner.is_held_back(flow);
         let first_of =
-            |(priority, line): (&Priority, &Line)| Some((*priority, first_due(line, is_eligible)?));
-        let firsts: Vec<_> = self.lines.iter().filter_map(first_of).collect();
+            |(priority, queue): (&Priority, &FlowQueue)| Some((*priority, first_due(queue, is_eligible)?));
+        let firsts: Vec<_> = self.queues.iter().filter_map(first_of).collect();
         let latest = firsts.iter().map(|(_, due)| *due).max().unwrap_or_default();
 
         for range in priority_ranges(&firsts, AGING_INTERVAL, latest).iter().take(firsts.len()) {
-            if let Some(line) = self.lines.get(&range.priority) {
-                planner.serve(range.priority, line);
+            if let Some(queue) = self.queues.get(&range.priority) {
+                planner.serve(range.priority, queue);
             }
         }
 
@@ -138,8 +138,8 @@ impl Scheduler {
         self.pending.remove(&request);
 
         for ShareResult { granted, next } in results {
-            let line = self.lines.entry(granted.priority).or_default();
-            let known = line.get(granted.flow);
+            let queue = self.queues.entry(granted.priority).or_default();
+            let known = queue.get(granted.flow);
             let left = known.map_or(0, |known| known.expected.saturating_sub(granted.count));
 
             match (*next, known) {
@@ -148,17 +148,17 @@ impl Scheduler {
                     let expected = if left == 0 { u32::MAX } else { left };
                     let may_have_more = known.is_none_or(|known| known.may_have_more);
                     let updated = self.version.advance();
-                    line.put(granted.flow, Waiting { head, expected, may_have_more, updated });
+                    queue.put(granted.flow, Waiting { head, expected, may_have_more, updated });
                 }
                 (None, Some(known)) if known.updated > as_of => {
-                    line.put(granted.flow, Waiting { expected: 1, ..known });
+                    queue.put(granted.flow, Waiting { expected: 1, ..known });
                 }
-                (None, _) => line.remove(granted.flow),
+                (None, _) => queue.remove(granted.flow),
             }
         }
 
         self.end_turns(results);
-        self.lines.retain(|_, line| !line.is_empty());
+        self.queues.retain(|_, queue| !queue.is_empty());
     }
 
     /// Forgets the plans of a leader whose term has ended.
@@ -176,16 +176,16 @@ impl Scheduler {
         let mut senders = HashMap::new();
         for (order, Share { priority, flow, count }) in flows.into_iter().enumerate() {
             senders.entry((priority, flow.sender())).or_insert((0, order)).0 += count;
-            if let Some(line) = self.lines.get_mut(&priority) {
-                line.end_turn(flow, self.version.advance());
+            if let Some(queue) = self.queues.get_mut(&priority) {
+                queue.end_turn(flow, self.version.advance());
             }
         }
 
         let mut senders = Vec::from_iter(senders);
         senders.sort_unstable_by_key(|(_, served)| *served);
         for ((priority, sender), _) in senders {
-            if let Some(line) = self.lines.get_mut(&priority) {
-                line.end_turn_of_sender(sender, self.version.advance());
+            if let Some(queue) = self.queues.get_mut(&priority) {
+                queue.end_turn_of_sender(sender, self.version.advance());
             }
         }
     }
@@ -193,7 +193,7 @@ impl Scheduler {
     /// Up to `count` flows from which to take a probe, of whatever priority. Each call begins with the next
     /// flow, so that a failing one does not get every probe.
     pub fn flows_to_probe(&mut self, held_back: &HeldBack<'_>, count: usize) -> Vec<FlowKey> {
-        let flows = self.lines.values().flat_map(Line::by_due).map(|(_, flow)| flow);
+        let flows = self.queues.values().flat_map(FlowQueue::by_due).map(|(_, flow)| flow);
         let flows: BTreeSet<FlowKey> = flows.filter(|flow| !held_back.contains(*flow)).collect();
 
         let (earlier, later): (Vec<_>, Vec<_>) =
@@ -207,17 +207,17 @@ impl Scheduler {
     #[must_use]
     pub fn heads_of(&self, tenant: TenantKey) -> Vec<(Head, FlowKey)> {
         let mut heads = Vec::new();
-        for line in self.lines.values() {
-            let flows = line.senders().map(|(sender, _)| sender.flow_of(tenant));
-            heads.extend(flows.filter_map(|flow| Some((line.get(flow)?.head, flow))));
+        for queue in self.queues.values() {
+            let flows = queue.senders().map(|(sender, _)| sender.flow_of(tenant));
+            heads.extend(flows.filter_map(|flow| Some((queue.get(flow)?.head, flow))));
         }
         heads.sort_unstable();
         heads
     }
 }
 
-fn first_due(line: &Line, counts: impl Fn(FlowKey) -> bool) -> Option<Timestamp> {
-    line.by_due().find(|(_, flow)| counts(*flow)).map(|(due, _)| due)
+fn first_due(queue: &FlowQueue, counts: impl Fn(FlowKey) -> bool) -> Option<Timestamp> {
+    queue.by_due().find(|(_, flow)| counts(*flow)).map(|(due, _)| due)
 }
 
 #[cfg(test)]

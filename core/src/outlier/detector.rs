@@ -47,7 +47,13 @@ impl InstanceCall {
 
 /// Whether the instance's health check fails while that of another instance passes.
 pub(super) fn is_suspect(service: &Service, instance: &Instance) -> bool {
-    !instance.is_available() && service.instances.values().any(Instance::is_available)
+    suspects(service)(instance)
+}
+
+/// The same for many instances of a service, which it searches only once.
+fn suspects(service: &Service) -> impl Fn(&Instance) -> bool {
+    let any_passes = service.instances.values().any(Instance::is_available);
+    move |instance| any_passes && !instance.is_available()
 }
 
 impl OutlierDetector {
@@ -98,10 +104,9 @@ impl OutlierDetector {
     /// How many instances may get any call, and not only a trial.
     #[must_use]
     pub fn usable(&self, service: &Service, now: Timestamp) -> usize {
-        let any_passes = service.instances.values().any(Instance::is_available);
+        let suspect = suspects(service);
         let is_usable = |instance: &&Instance| {
-            let suspect = any_passes && !instance.is_available();
-            matches!(self.availability_of(instance, suspect, now), Availability::Healthy { .. })
+            matches!(self.availability_of(instance, suspect(instance), now), Availability::Healthy { .. })
         };
         service.deliverable().filter(is_usable).count()
     }
@@ -326,8 +331,7 @@ impl OutlierDetector {
         if all.len() < 2 {
             return all.first().copied();
         }
-        let any_passes = all.iter().any(|instance| instance.is_available());
-        let suspect = |instance: &Instance| any_passes && !instance.is_available();
+        let suspect = suspects(service);
         let mut working = Vec::with_capacity(all.len());
         for instance in all.iter().copied() {
             match self.availability_of(instance, suspect(instance), options.now) {

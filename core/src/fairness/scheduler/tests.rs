@@ -134,7 +134,7 @@ fn the_odd_place_of_a_claim_rotates() {
 }
 
 #[test]
-fn a_new_flow_joins_the_end_of_the_line_however_old_its_message_is() {
+fn a_new_flow_joins_the_end_of_the_queue_however_old_its_message_is() {
     let mut target = Target::with_backlogs(&["shop/a", "shop/b"]);
     target.turns(1);
 

@@ -180,13 +180,7 @@ impl Metrics {
             self.service_limit.with_label_values(&[label]).set(sum.limit.into());
         }
 
-        let labels = by_label.keys().map(|label| (*label).to_owned()).collect();
-        let before = std::mem::replace(&mut *self.sampled.lock(), labels);
-        for label in before.iter().filter(|label| !by_label.contains_key(label.as_str())) {
-            for gauge in [&self.service_in_flight, &self.service_limit] {
-                let _exists = gauge.remove_label_values(&[label]);
-            }
-        }
+        remove_stale_series(&self.sampled, &by_label, &[&self.service_in_flight, &self.service_limit]);
     }
 
     /// A service without a paused tenant loses its series.
@@ -199,11 +193,7 @@ impl Metrics {
             self.paused_tenants.with_label_values(&[label]).set(i64::try_from(*count).unwrap_or(i64::MAX));
         }
 
-        let labels = by_label.keys().map(|label| (*label).to_owned()).collect();
-        let before = std::mem::replace(&mut *self.with_pauses.lock(), labels);
-        for label in before.iter().filter(|label| !by_label.contains_key(label.as_str())) {
-            let _exists = self.paused_tenants.remove_label_values(&[label]);
-        }
+        remove_stale_series(&self.with_pauses, &by_label, &[&self.paused_tenants]);
     }
 
     /// Records the end of a call to a target.
@@ -268,5 +258,17 @@ impl Metrics {
     /// Records messages that the dispatcher claimed.
     pub(super) fn claimed(&self, count: usize) {
         self.claims.with_label_values(&["claimed"]).inc_by(count as u64);
+    }
+}
+
+/// Removes the series of the `known` labels that the `current` sample lacks, and remembers its labels.
+fn remove_stale_series<T>(known: &Mutex<Vec<String>>, current: &HashMap<&str, T>, gauges: &[&IntGaugeVec]) {
+    let labels = current.keys().map(|label| (*label).to_owned()).collect();
+    let before = std::mem::replace(&mut *known.lock(), labels);
+
+    for label in before.iter().filter(|label| !current.contains_key(label.as_str())) {
+        for gauge in gauges {
+            let _exists = gauge.remove_label_values(&[label]);
+        }
     }
 }

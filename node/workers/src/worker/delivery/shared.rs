@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use super::instances::ResponseSummary;
 use super::pending_results::PendingResults;
 use super::permits::RateLimiter;
-use super::slots::{Attempted, SlotTable};
+use super::slots::{InFlightMessage, SlotTable};
 use crate::worker::{Registry, breaker};
 
 /// A claim's lease is longer than the time limit of an attempt by this much.
@@ -311,7 +311,7 @@ pub(super) struct SlotGuard {
     target: ServiceName,
     count: u32,
     /// Its message, once it has one.
-    message: Option<Attempted>,
+    message: Option<InFlightMessage>,
 }
 
 impl SlotGuard {
@@ -346,7 +346,7 @@ impl SlotGuard {
     /// Counts the message of this slot, and returns the load of its target.
     pub(super) fn assign(&mut self, claimed: &Claimed) -> u32 {
         let is_trial = self.shared.is_tenant_paused(claimed);
-        let message = Attempted { flow: claimed.flow, bytes: claimed.message.bytes(), is_trial };
+        let message = InFlightMessage { flow: claimed.flow, bytes: claimed.message.bytes(), is_trial };
         self.message = Some(message);
 
         let mut table = self.shared.table.lock();

@@ -57,7 +57,7 @@ impl TargetSlots {
 
 /// The message of an attempt.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Attempted {
+pub(super) struct InFlightMessage {
     pub(super) flow: FlowKey,
     pub(super) bytes: u64,
     /// Whether its tenant is paused.
@@ -236,7 +236,7 @@ impl SlotTable {
     }
 
     /// Like [`Self::add_message`], for a message whose attempt begins.
-    pub(super) fn add_attempt(&mut self, target: &ServiceName, message: Attempted) {
+    pub(super) fn add_attempt(&mut self, target: &ServiceName, message: InFlightMessage) {
         self.add_message(target, message.bytes);
 
         let held = self.entry(target);
@@ -245,7 +245,7 @@ impl SlotTable {
     }
 
     /// Undoes [`Self::add_attempt`].
-    pub(super) fn remove_attempt(&mut self, target: &ServiceName, message: Attempted) {
+    pub(super) fn remove_attempt(&mut self, target: &ServiceName, message: InFlightMessage) {
         self.remove_message(target, message.bytes);
 
         if let Some(held) = self.targets.get_mut(target) {

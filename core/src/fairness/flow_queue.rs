@@ -31,20 +31,20 @@ pub(super) struct Waiting {
 
 /// The flows of one sender. A lower turn goes first.
 #[derive(Debug)]
-pub(super) struct SenderLine {
+pub(super) struct SenderQueue {
     pub(super) turn: Version,
     pub(super) flows: BTreeMap<Version, FlowKey>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Line {
+pub(super) struct FlowQueue {
     /// Each with its turn.
     flows: HashMap<FlowKey, (Waiting, Version)>,
-    senders: HashMap<SenderKey, SenderLine>,
+    senders: HashMap<SenderKey, SenderQueue>,
     by_due: BTreeSet<(Timestamp, FlowKey)>,
 }
 
-impl Line {
+impl FlowQueue {
     pub(super) fn get(&self, flow: FlowKey) -> Option<Waiting> {
         self.flows.get(&flow).map(|(waiting, _)| *waiting)
     }
@@ -53,8 +53,8 @@ impl Line {
         self.flows.is_empty()
     }
 
-    pub(super) fn senders(&self) -> impl Iterator<Item = (SenderKey, &SenderLine)> {
-        self.senders.iter().map(|(sender, line)| (*sender, line))
+    pub(super) fn senders(&self) -> impl Iterator<Item = (SenderKey, &SenderQueue)> {
+        self.senders.iter().map(|(sender, queue)| (*sender, queue))
     }
 
     /// The flows with the due times of their heads, earliest first.
@@ -75,7 +75,7 @@ impl Line {
             let turn = waiting.updated;
             self.flows.insert(flow, (waiting, turn));
             let sender = self.senders.entry(flow.sender());
-            sender.or_insert_with(|| SenderLine { turn, flows: BTreeMap::new() }).flows.insert(turn, flow);
+            sender.or_insert_with(|| SenderQueue { turn, flows: BTreeMap::new() }).flows.insert(turn, flow);
         }
         self.by_due.insert((waiting.head.due, flow));
     }
@@ -111,8 +111,8 @@ impl Line {
 
     /// Moves a sender behind the others.
     pub(super) fn end_turn_of_sender(&mut self, sender: SenderKey, new_turn: Version) {
-        if let Some(line) = self.senders.get_mut(&sender) {
-            line.turn = new_turn;
+        if let Some(queue) = self.senders.get_mut(&sender) {
+            queue.turn = new_turn;
         }
     }
 }
