@@ -282,8 +282,9 @@ settings! {
         target_burst: u32 = reload "0",
     }
 
-    /// Redis, which the nodes share besides their store. It counts rates, and caches finished messages for a
-    /// minute after a request for them. If it is emptied or lost, no outcome changes.
+    /// Redis, which the nodes share besides their store. It counts rates, has a copy of the circuit
+    /// breakers, and caches finished messages for a minute after a request for them. If it is emptied or
+    /// lost, no outcome changes.
     redis: Redis {
         /// `redis://USER:PASSWORD@HOST:6379/DATABASE`, or `rediss://` for TLS. Empty: none.
         url: Option<Secret> = "" as "REDIS_URL",
