@@ -61,7 +61,10 @@ impl Formats {
     #[must_use]
     pub fn upgrade_required_message(self) -> String {
         let since = self.min_version();
-        format!("needs every node to run {since} or newer, for good: `message-hub cluster upgrade --finish`")
+        format!(
+            "needs a finished upgrade: once every node runs {since} or newer and you will not roll back, run \
+             `message-hub cluster upgrade --finish`"
+        )
     }
 
     pub(super) fn number(self) -> u16 {
