@@ -456,10 +456,19 @@ pub(super) async fn due(
 }
 
 fn due_query(inner: &Inner, leases: LeaseFilter) -> PgQuery {
+    let floors = inner.floors.to_json();
+    let mut targets = BTreeSet::new();
+    if floors.is_some() {
+        targets = inner.loads.active_targets();
+        // The floors show another node's message to an idle target sooner than the counters do.
+        targets.extend(inner.floors.targets());
+    }
+
     sqlx::query(DUE.as_str())
         .bind(inner.lease_scanner.floor())
-        .bind(inner.floors.to_json())
+        .bind(floors)
         .bind(leases == LeaseFilter::All)
+        .bind(targets.iter().map(ServiceName::as_str).collect::<Vec<_>>())
 }
 
 /// Returns how long the first due message of each target has been waiting.

@@ -63,6 +63,10 @@ impl LowestPositions {
         let lowest = self.0.entry((target, priority)).or_insert((due, id));
         *lowest = (due, id).min(*lowest);
     }
+
+    fn targets(&self) -> Vec<ServiceName> {
+        self.0.keys().map(|(target, _)| target.clone()).collect()
+    }
 }
 
 /// See the module.
@@ -113,6 +117,11 @@ impl Floors {
         Some(json!({"others": others, "queues": Value::Object(floors.collect())}))
     }
 
+    /// The targets that had a due message at the last scan, or have got one below the floors since.
+    pub(super) fn targets(&self) -> Vec<ServiceName> {
+        self.0.lock().as_ref().map(|state| state.queues.targets()).unwrap_or_default()
+    }
+
     /// Makes sure that scans find these committed rows.
     pub(super) fn lower(&self, positions: impl IntoIterator<Item = QueuePosition>) {
         let mut state = self.0.lock();
@@ -132,7 +141,7 @@ impl Floors {
         let Some(state) = state.as_mut() else { return Vec::new() };
 
         state.concurrent = LowestPositions::default();
-        state.queues.0.keys().map(|(target, _)| target.clone()).collect()
+        state.queues.targets()
     }
 
     /// Takes the result of a scan from the floors: the first row of each queue that is due before `until`.

@@ -27,7 +27,8 @@ const AGE_RECHECK_DIVISOR: u32 = 8;
 
 const ALL_LOADS: &str = "SELECT b.target, sum(b.depth)::int8 AS depth, sum(b.bytes)::int8 AS bytes, \
      sum(b.in_flight)::int8 AS in_flight, sum(b.accepted_total)::int8 AS accepted_total, \
-     sum(b.delivered_total)::int8 AS delivered_total, hub_millis(hub_now()) AS now FROM backlog b GROUP BY b.target";
+     sum(b.delivered_total)::int8 AS delivered_total, hub_millis(hub_now()) AS now, \
+     max(b.touched_at) > hub_now() - interval '1 minute' AS is_recent FROM backlog b GROUP BY b.target";
 /// Includes the age of the first message that is ready to go: one index lookup for each priority.
 pub(super) static TARGET_LOADS: LazyLock<String> = LazyLock::new(|| {
     format!(
@@ -95,6 +96,8 @@ pub(super) struct LoadTracker {
 #[derive(Default)]
 struct State {
     estimates: HashMap<ServiceName, Load>,
+    /// The targets whose counters have changed in the minute before the last read.
+    recent: BTreeSet<ServiceName>,
     /// This node's own changes during a read, which may not have seen them.
     concurrent_changes: HashMap<ServiceName, Load>,
     /// Before this time, no message of the target can have waited longer than `age_limit`.
@@ -122,6 +125,13 @@ impl LoadTracker {
     /// The targets that have or had messages.
     pub(super) fn targets(&self) -> BTreeSet<ServiceName> {
         self.state.lock().estimates.keys().cloned().collect()
+    }
+
+    /// The targets that have messages, or have had some lately and so are likely to get more.
+    pub(super) fn active_targets(&self) -> BTreeSet<ServiceName> {
+        let state = self.state.lock();
+        let backlogged = state.estimates.iter().filter(|(_, load)| load.depth > 0).map(|(target, _)| target);
+        backlogged.chain(&state.recent).cloned().collect()
     }
 
     /// Records a change made by this node.
@@ -216,12 +226,20 @@ impl LoadTracker {
         self.state.lock().concurrent_changes.clear();
         let rows = pool.read("reading the backlogs", deadline, || sqlx::query(ALL_LOADS)).await?;
         let mut read = rows.iter().map(read_load).collect::<Result<HashMap<_, _>, _>>()?;
+        let mut recent = BTreeSet::new();
+        for row in &rows {
+            if row::get(row, "is_recent")? {
+                recent.insert(row::service(row, "target")?);
+            }
+        }
+
         let mut state = self.state.lock();
         for (target, by) in &state.concurrent_changes {
             read.entry(target.clone()).or_default().add(*by);
         }
         state.age_ok_until.retain(|target, _| read.contains_key(target));
         state.estimates = read;
+        state.recent = recent;
         if let Some(row) = rows.first() {
             state.clock_lead = row::get::<i64>(row, "now")? - clock.now().as_millis();
         }

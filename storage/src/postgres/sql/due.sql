@@ -1,6 +1,7 @@
 -- The earliest due time of each target with waiting messages (one index lookup for each priority), and the time when the
 -- first lease ends. Both come with the current time. Rows behind the head of an ordering key are due in the year 9999.
 -- $1 is the floor of the leases, and $2 are those of the queues. Without $3, only a lease that has expired counts.
+-- With floors, it looks at the targets $4 instead of the counters, whose dead rows no floor can skip.
 SELECT hub_millis(hub_now()) AS now, b.target, (
     SELECT hub_millis(min(x.due)) FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (
         SELECT d.due FROM deliveries d
@@ -8,7 +9,10 @@ SELECT hub_millis(hub_now()) AS now, b.target, (
             AND {above_floor}
         ORDER BY d.due LIMIT 1
     ) AS x) AS at
-FROM (SELECT target FROM backlog GROUP BY target HAVING sum(depth) > sum(in_flight)) AS b
+FROM (
+    SELECT target FROM backlog WHERE $2::jsonb IS NULL GROUP BY target HAVING sum(depth) > sum(in_flight)
+    UNION ALL SELECT unnest($4::text[])
+) AS b
 UNION ALL
 SELECT hub_millis(hub_now()), NULL, (
     SELECT hub_millis(d.lease_end) FROM deliveries d

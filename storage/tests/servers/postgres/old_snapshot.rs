@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use hub_core::delivery::{SettleOutcome, Settlement};
+use hub_core::message::NewMessage;
 use hub_core::port::DeliveryQueue;
 use hub_storage::postgres::internals::{self, OLDEST_SNAPSHOT, VACUUM_LAG};
 use hub_test_servers::{Kind, Namespace};
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, raw_sql};
 
-use super::harness::{Node, TestDatabase, deadline, wait_until};
+use super::harness::{Node, TestDatabase, deadline, service, wait_until};
 use super::ordering::deliver_head;
 
 const USE_TRANSACTION_IDS: &str =
@@ -19,6 +20,10 @@ const END_MESSAGES: &str = "INSERT INTO deliveries (id, target, priority, status
      SELECT gen_random_uuid(), 'target', 4, 'pending', now(), now() - n * interval '1 s', now() + interval '1 day' \
      FROM generate_series(60, 20000) n; \
      DELETE FROM deliveries WHERE due < now() - interval '59 s'";
+/// Leaves dead rows among the counters, as every write does.
+const END_COUNTER_SHARDS: &str = "INSERT INTO backlog (target, slot, touched_at) \
+     SELECT 'target', -n, now() FROM generate_series(1, 20000) n; \
+     DELETE FROM backlog WHERE slot < 0";
 
 /// Holds a snapshot until the connection is dropped. Returns once these nodes use floors.
 pub(super) async fn hold_snapshot(db: &TestDatabase, nodes: &[&Node]) -> PgConnection {
@@ -93,7 +98,7 @@ async fn claims_and_polls_skip_the_dead_rows_of_ended_messages() {
     let floors = format!("'{}'", internals::floors(&node.store).unwrap());
     for (name, arguments) in [
         ("claim", "'{target}', '{1}', '{1000}', 1, 1, 60000, 1000, '{1000}', 1000, FLOORS, true"),
-        ("due", "0, FLOORS, true"),
+        ("due", "0, FLOORS, true, '{target}'"),
         ("loads", "'{target}', FLOORS"),
         ("take parked", "'target', 1, 1000, 60000, FLOORS"),
     ] {
@@ -103,6 +108,59 @@ async fn claims_and_polls_skip_the_dead_rows_of_ended_messages() {
     }
 
     deliver_head(&node, waiting).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_poll_for_due_messages_skips_the_dead_rows_of_the_counters() {
+    let db = TestDatabase::migrated().await;
+    let node = Node::start(&db.url, 1);
+    let _holder = hold_snapshot(&db, &[&node]).await;
+    node.accept(node.message("target")).await.unwrap();
+    db.sql(END_COUNTER_SHARDS).await;
+
+    let floors = internals::floors(&node.store).unwrap();
+    let without_floors = blocks_read(&db, "due", "0, NULL, true, '{}'").await;
+    let with_floors = blocks_read(&db, "due", &format!("0, '{floors}', true, '{{target}}'")).await;
+
+    assert!(with_floors * 3 < without_floors, "{with_floors} of {without_floors} blocks");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_poll_finds_the_first_message_of_a_target_that_another_node_has_accepted() {
+    let db = TestDatabase::migrated().await;
+    let (node, other) = (Node::start(&db.url, 1), Node::start(&db.url, 2));
+    let _holder = hold_snapshot(&db, &[&node]).await;
+
+    other.accept(other.message("target")).await.unwrap();
+    other.stop().await;
+
+    wait_until("the target is due", || async { node.store.due().await.unwrap().0 == [service("target")] })
+        .await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_next_poll_sees_a_write_of_another_node_to_a_target_that_was_busy_lately() {
+    let db = TestDatabase::migrated().await;
+    let (node, other) = (Node::start(&db.url, 1), Node::start(&db.url, 2));
+    deliver_head(&other, other.accept(other.message("target")).await.unwrap().id).await;
+    let _holder = hold_snapshot(&db, &[&node]).await;
+    let in_hours = |hours| other.clock.now().plus(Duration::from_hours(hours));
+    let schedule = async |target, hours| {
+        other.accept(NewMessage { deliver_at: Some(in_hours(hours)), ..other.message(target) }).await.unwrap()
+    };
+
+    // Only the counters tell of this message, so the node has also read that `target` is empty.
+    schedule("idle", 3).await;
+    wait_until("the node has read the counters", || async { node.store.due().await.unwrap().1.is_some() })
+        .await;
+    schedule("target", 1).await;
+
+    let next = node.store.due().await.unwrap().1.unwrap();
+    assert!(next < in_hours(2), "{next:?}");
+    other.stop().await;
     node.stop().await;
 }
 
