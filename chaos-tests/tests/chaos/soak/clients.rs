@@ -30,6 +30,8 @@ const BATCH_SIZE: usize = 3;
 /// Enough to pause a tenant, if they all fail.
 const FAILING_BATCH_SIZE: usize = 6;
 const BULK_SIZE: usize = 20;
+/// By how much jobs allow the clocks of two nodes to differ.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 const JOB_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SAGA_STEPS: usize = 3;
 
@@ -270,6 +272,8 @@ impl<'a> Job<'a> {
     /// A bulk job cancels all messages of a tenant. The backlog around them must stay.
     async fn cancel_in_bulk(&self) -> anyhow::Result<()> {
         let keys = self.batch(BULK_SIZE).await?;
+        // A job takes only messages that are older by the clock of the node that starts it.
+        sleep(MAX_CLOCK_SKEW).await;
 
         // So slowly that faults meet the job.
         let filter = json!({ "service": ARCHIVE, "tenant": self.tenant() });
