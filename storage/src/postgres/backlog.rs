@@ -2,7 +2,6 @@
 //! [`super::load`] holds what the flushers know of the counters.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Instant;
 
 use hub_core::id::ServiceName;
 use hub_core::port::Backlog;
@@ -10,14 +9,15 @@ use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 
 use super::error::PgError;
-use super::pool_handle::PoolHandle;
+use super::inner::Inner;
 use super::row;
 
 /// A shard is replaced after this many additions. Each addition leaves a dead row behind. While a session
 /// holds an old snapshot, dead rows cannot be removed, and every read would scan them again.
 const MAX_SHARD_USES: u32 = 2_000;
 
-/// Reads the claimed messages once for all targets, instead of once for each.
+/// Reads the claimed messages once for all targets, instead of once for each. `$1` is the floor of the
+/// leases.
 macro_rules! sums {
     ($where:literal) => {
         concat!(
@@ -34,7 +34,7 @@ macro_rules! sums {
               FROM (SELECT p.target, p.depth, p.bytes, p.in_flight, p.accepted_total, p.delivered_total, p.dead_letters, \
                 NULL::timestamptz AS claimed FROM backlog p \
                UNION ALL SELECT d.target, 0, 0, 0, 0, 0, 0, d.created_at FROM deliveries d \
-                WHERE d.owner IS NOT NULL AND d.lease_end > '-infinity') b ",
+                WHERE d.owner IS NOT NULL AND d.lease_end > '-infinity' AND d.lease_end > hub_time($1)) b ",
             $where,
             " GROUP BY b.target) s ORDER BY s.target"
         )
@@ -42,7 +42,7 @@ macro_rules! sums {
 }
 
 pub(super) const SUM_ALL: &str = sums!("");
-pub(super) const SUM_ONE: &str = sums!("WHERE b.target = $1");
+pub(super) const SUM_ONE: &str = sums!("WHERE b.target = $2");
 
 /// Merges shards that have not been used for a while.
 pub(super) const MERGE_SHARDS: &str = "WITH old AS (DELETE FROM backlog b WHERE b.slot <> 0 \
@@ -91,23 +91,16 @@ impl CounterShards {
 }
 
 /// One target's counters.
-pub(super) async fn for_target(
-    pool: &PoolHandle,
-    target: &ServiceName,
-    deadline: Instant,
-) -> Result<Backlog, PgError> {
-    let rows = pool
-        .read("reading a backlog", deadline, || sqlx::query(SUM_ONE).bind(target.as_str().to_owned()))
-        .await?;
+pub(super) async fn for_target(inner: &Inner, target: &ServiceName) -> Result<Backlog, PgError> {
+    let query = || sqlx::query(SUM_ONE).bind(inner.lease_scanner.floor()).bind(target.as_str());
+    let rows = inner.reads.read("reading a backlog", inner.default_deadline(), query).await?;
     rows.first().map_or_else(|| Ok(Backlog::default()), read_backlog)
 }
 
 /// All targets' counters.
-pub(super) async fn for_all_targets(
-    pool: &PoolHandle,
-    deadline: Instant,
-) -> Result<Vec<(ServiceName, Backlog)>, PgError> {
-    let rows = pool.read("reading the backlogs", deadline, || sqlx::query(SUM_ALL)).await?;
+pub(super) async fn for_all_targets(inner: &Inner) -> Result<Vec<(ServiceName, Backlog)>, PgError> {
+    let query = || sqlx::query(SUM_ALL).bind(inner.lease_scanner.floor());
+    let rows = inner.reads.read("reading the backlogs", inner.default_deadline(), query).await?;
     rows.iter().map(|row| Ok((row::service(row, "target")?, read_backlog(row)?))).collect()
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use hub_core::delivery::{Claim, LEASE_EXPIRED_ERROR, LEASE_GRACE_PERIOD};
 use hub_core::fairness::{FlowCounts, FlowKey};
 use hub_core::id::{NodeId, ServiceName};
@@ -12,14 +13,13 @@ use hub_core::port::{BacklogSize, Claimed, FreeSlots, StoreError};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
-use uuid::Uuid;
 
 use super::backlog::CounterShard;
 use super::error::{PgError, with_deadline};
 use super::floors::{QueuePosition, above_floor};
 use super::inner::Inner;
 use super::planned_claim::{self, PlannedTarget};
-use super::pool_handle::ConnectionGuard;
+use super::pool_handle::{ConnectionGuard, PoolHandle};
 use super::session::Isolation;
 use super::signals::UnusedClaim;
 use super::tables::{PgQuery, array, messages};
@@ -58,8 +58,9 @@ pub(super) const EXTEND_LEASES: &str = "UPDATE deliveries d SET lease_end = hub_
 const MAX_EXPIRED_PER_SCAN: i64 = 1_000;
 /// Minimum interval between searches.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// A search starts where the last one ended, to skip the index entries of settled messages. It overlaps a
-/// little, and sometimes covers everything, in case the database's clock was set back.
+/// Scans of the leases skip the index entries of settled messages, up to where the last poll found none. They
+/// overlap a little, and a search sometimes covers everything, for late commits and a clock that was set
+/// back.
 const SCAN_OVERLAP_MS: i64 = 5_000;
 const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -76,19 +77,27 @@ const LONG_PAUSE: Duration = Duration::from_secs(3);
 pub(super) struct LeaseScanner {
     state: Mutex<ScanState>,
     pub(super) freezes: FreezeDetector,
+    /// Held while the consumers' leases are extended.
+    extension: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct ScanState {
     last_scan: Option<Timestamp>,
     last_full_scan: Option<Timestamp>,
-    /// No expired lease is left before this time of the database's clock.
-    floor: i64,
+    /// The last poll found no lease that ends by this time of the database's clock.
+    empty_until: i64,
     /// Whether the consumers have got their grace period since this node's start, and since the last outage
     /// of the database.
     are_leases_extended: bool,
     /// Since when an outage has kept the searches from running.
     paused_since: Option<Instant>,
+}
+
+impl ScanState {
+    fn floor(&self) -> i64 {
+        (self.empty_until - SCAN_OVERLAP_MS).max(0)
+    }
 }
 
 impl LeaseScanner {
@@ -108,6 +117,13 @@ impl LeaseScanner {
         !state.are_leases_extended
     }
 
+    /// The next search covers everything, because a failover may have brought settled claims back.
+    fn record_extension(&self) {
+        let mut state = self.state.lock();
+        state.are_leases_extended = true;
+        state.last_full_scan = None;
+    }
+
     /// Where the next search starts; `None` if the last one was too recent.
     fn begin_scan(&self, now: Timestamp) -> Option<i64> {
         let mut state = self.state.lock();
@@ -117,18 +133,17 @@ impl LeaseScanner {
         state.last_scan = Some(now);
         if state.last_full_scan.is_none_or(|last| last > now || now.since(last) >= FULL_SCAN_INTERVAL) {
             state.last_full_scan = Some(now);
-            state.floor = 0;
+            return Some(0);
         }
-        Some(state.floor)
+        Some(state.floor())
     }
 
-    fn finish_scan(&self, database_now: i64, complete: bool) {
+    /// Lets the next search follow at once, and cover what the one from `floor` has left.
+    fn repeat_scan(&self, floor: i64) {
         let mut state = self.state.lock();
-        if complete {
-            state.floor = database_now.saturating_sub(SCAN_OVERLAP_MS);
-        } else {
-            // More leases have expired: search again at once.
-            state.last_scan = None;
+        state.last_scan = None;
+        if floor == 0 {
+            state.last_full_scan = None;
         }
     }
 
@@ -137,8 +152,16 @@ impl LeaseScanner {
         self.state.lock().last_scan = None;
     }
 
+    /// Takes the result of a poll. Unlike the searches, polls go on after an outage.
+    fn record_poll(&self, first_lease_end: Option<Timestamp>, database_now: Timestamp) {
+        let first = first_lease_end.map_or(database_now, |end| end.min(database_now));
+        // Both times are rounded, maybe up.
+        self.state.lock().empty_until = first.as_millis() - 1;
+    }
+
+    /// Where a scan of the leases starts.
     pub(super) fn floor(&self) -> i64 {
-        self.state.lock().floor
+        self.state.lock().floor()
     }
 }
 
@@ -163,17 +186,13 @@ pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u6
     let rows = rows.inspect_err(|_| inner.lease_scanner.reset_interval())?;
     inner.shards.release(shard);
 
-    let mut expired = Vec::new();
-    let mut database_now = 0;
     for row in &rows {
-        database_now = row::get(row, "now")?;
-        expired.extend(row::get::<Option<Uuid>>(row, "id")?.map(|_| row));
-    }
-    let count = i64::try_from(expired.len()).unwrap_or(i64::MAX);
-    for row in expired {
         inner.record_waiting(QueuePosition::read(row)?, true);
     }
-    inner.lease_scanner.finish_scan(database_now, count < MAX_EXPIRED_PER_SCAN);
+    let count = i64::try_from(rows.len()).unwrap_or(i64::MAX);
+    if count >= MAX_EXPIRED_PER_SCAN {
+        inner.lease_scanner.repeat_scan(floor);
+    }
     Ok(count.cast_unsigned())
 }
 
@@ -184,9 +203,16 @@ async fn extend_leases_once(inner: &Inner, deadline: Instant) -> Result<(), PgEr
         return Ok(());
     }
 
+    // All claims and polls get here at once, and the statement is slow behind an old snapshot.
+    let during = "extending leases";
+    let _turn = with_deadline(during, deadline, inner.lease_scanner.extension.lock().map(Ok)).await?;
+    if !inner.lease_scanner.resume() {
+        return Ok(());
+    }
+
     let query = sqlx::query(EXTEND_LEASES).bind(row::millis(LEASE_GRACE_PERIOD));
-    inner.work.write("extending leases", deadline, query).await?;
-    inner.lease_scanner.state.lock().are_leases_extended = true;
+    inner.work.write(during, deadline, query).await?;
+    inner.lease_scanner.record_extension();
     Ok(())
 }
 
@@ -464,11 +490,40 @@ fn due_query(inner: &Inner, leases: LeaseFilter) -> PgQuery {
         targets.extend(inner.floors.targets());
     }
 
+    // Polls are too frequent for the overlap, which the next search covers.
+    let lease_floor = inner.lease_scanner.state.lock().empty_until;
     sqlx::query(DUE.as_str())
-        .bind(inner.lease_scanner.floor())
+        .bind(lease_floor)
         .bind(floors)
         .bind(leases == LeaseFilter::All)
         .bind(targets.iter().map(ServiceName::as_str).collect::<Vec<_>>())
+}
+
+/// The first due time of a target, or without a target the first end of a lease. By the database's clock.
+struct FirstDue {
+    target: Option<ServiceName>,
+    at: Timestamp,
+    now: Timestamp,
+}
+
+async fn poll(
+    inner: &Inner,
+    pool: &PoolHandle,
+    leases: LeaseFilter,
+    deadline: Instant,
+) -> Result<Vec<FirstDue>, PgError> {
+    let mut firsts = Vec::new();
+    for row in &pool.read("looking for due messages", deadline, || due_query(inner, leases)).await? {
+        let (at, now) = (row::optional_time(row, "at")?, row::time(row, "now")?);
+        let is_lease = row::get::<Option<&str>>(row, "target")?.is_none();
+        if is_lease {
+            inner.lease_scanner.record_poll(at, now);
+        }
+
+        let target = (!is_lease).then(|| row::service(row, "target")).transpose()?;
+        firsts.extend(at.map(|at| FirstDue { target, at, now }));
+    }
+    Ok(firsts)
 }
 
 /// Returns how long the first due message of each target has been waiting.
@@ -476,19 +531,9 @@ pub(super) async fn queue_delays(
     inner: &Inner,
     deadline: Instant,
 ) -> Result<Vec<(ServiceName, Duration)>, PgError> {
-    let rows = inner
-        .reads
-        .read("looking for the first waiting messages", deadline, || due_query(inner, LeaseFilter::Expired));
-    let mut waits = Vec::new();
-    for row in &rows.await? {
-        let is_lease = row::get::<Option<&str>>(row, "target")?.is_none();
-        let now = row::time(row, "now")?;
-        let due = row::optional_time(row, "at")?;
-        if let Some(due) = due.filter(|due| !is_lease && *due <= now) {
-            waits.push((row::service(row, "target")?, now.since(due)));
-        }
-    }
-    Ok(waits)
+    let firsts = poll(inner, &inner.reads, LeaseFilter::Expired, deadline).await?;
+    let due = firsts.into_iter().filter(|first| first.at <= first.now);
+    Ok(due.filter_map(|first| Some((first.target?, first.now.since(first.at)))).collect())
 }
 
 /// What a search for due messages found.
@@ -502,20 +547,62 @@ struct DueScan {
 
 async fn scan_due(inner: &Inner, leases: LeaseFilter, deadline: Instant) -> Result<DueScan, PgError> {
     let now = inner.ports.clock.now();
-    let rows = inner.work.read("looking for due messages", deadline, || due_query(inner, leases)).await?;
     let mut scan = DueScan::default();
-    for row in &rows {
-        let database_now = row::time(row, "now")?;
-        let Some(at) = row::optional_time(row, "at")? else { continue };
-        let is_lease = row::get::<Option<&str>>(row, "target")?.is_none();
+    for FirstDue { target, at, now: database_now } in poll(inner, &inner.work, leases, deadline).await? {
         if at > database_now {
             let at = now.plus(at.since(database_now));
             scan.next = Some(scan.next.map_or(at, |first| first.min(at)));
-        } else if is_lease {
-            scan.has_expired_lease = true;
+        } else if let Some(target) = target {
+            scan.due.insert(target);
         } else {
-            scan.due.insert(row::service(row, "target")?);
+            scan.has_expired_lease = true;
         }
     }
     Ok(scan)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn second(number: i64) -> Timestamp {
+        Timestamp::from_millis(number * 1_000)
+    }
+
+    #[test]
+    fn a_poll_raises_the_floor_of_leases_up_to_the_first_expired_one() {
+        let scanner = LeaseScanner::default();
+        let floor_after = |first_lease_end| {
+            scanner.record_poll(first_lease_end, second(100));
+            scanner.floor()
+        };
+
+        assert_eq!(floor_after(None), 94_999);
+        assert_eq!(floor_after(Some(second(130))), 94_999);
+        assert_eq!(floor_after(Some(second(70))), 64_999);
+    }
+
+    #[test]
+    fn a_full_search_for_expired_leases_leaves_the_floor_of_other_scans() {
+        let scanner = LeaseScanner::default();
+        scanner.record_poll(None, second(100));
+
+        assert_eq!(scanner.begin_scan(second(100)), Some(0));
+        assert_eq!(scanner.floor(), 94_999);
+        assert_eq!(scanner.begin_scan(second(101)), Some(94_999));
+    }
+
+    #[test]
+    fn a_search_is_full_after_an_outage_and_until_a_full_one_is_complete() {
+        let scanner = LeaseScanner::default();
+        scanner.record_poll(None, second(100));
+        scanner.begin_scan(second(100));
+
+        scanner.record_extension();
+        assert_eq!(scanner.begin_scan(second(101)), Some(0));
+        scanner.repeat_scan(0);
+        assert_eq!(scanner.begin_scan(second(101)), Some(0));
+        scanner.repeat_scan(94_999);
+        assert_eq!(scanner.begin_scan(second(101)), Some(94_999));
+    }
 }

@@ -91,7 +91,7 @@ pub fn statements() -> [(&'static str, &'static str); 68] {
         ("count due", queue_reader::COUNT_DUE.as_str()),
         ("sum scheduled", queue_reader::SUM_SCHEDULED.as_str()),
         ("subtract unscheduled", queue_reader::SUBTRACT_UNSCHEDULED.as_str()),
-        ("list heads", queue_reader::LIST_HEADS),
+        ("list heads", queue_reader::LIST_HEADS.as_str()),
         ("count flows", queue_reader::COUNT_FLOWS.as_str()),
         ("pick shares", planned_claim::PICK_SHARES),
         ("count leases", planned_claim::COUNT_LEASES),
@@ -137,7 +137,7 @@ pub fn statements_with_indexes() -> Vec<(String, &'static str)> {
         (queue_reader::SUM_SCHEDULED.clone(), "deliveries_due"),
         (queue_reader::SUBTRACT_UNSCHEDULED.clone(), "deliveries_due"),
         (queue_reader::COUNT_FLOWS.clone(), "deliveries_due"),
-        (queue_reader::LIST_HEADS.to_owned(), "deliveries_flow"),
+        (queue_reader::LIST_HEADS.clone(), "deliveries_flow"),
         (planned_claim::PICK_SHARES.to_owned(), "deliveries_flow"),
         (planned_claim::UNTRIED_IN_FLOW.to_owned(), "deliveries_flow"),
         (planned_claim::COUNT_LEASES.to_owned(), "deliveries_lease"),
@@ -153,6 +153,12 @@ pub fn statements_with_indexes() -> Vec<(String, &'static str)> {
 #[must_use]
 pub fn floors(store: &Store) -> Option<serde_json::Value> {
     store.inner().floors.to_json()
+}
+
+/// The floor at which its scans of the leases begin.
+#[must_use]
+pub fn lease_floor(store: &Store) -> i64 {
+    store.inner().lease_scanner.floor()
 }
 
 /// The floor at which its promoter begins.

@@ -25,10 +25,12 @@ const NEAR_LIMIT_DIVISOR: u64 = 5;
 /// another node may have released a claim on an older message.
 const AGE_RECHECK_DIVISOR: u32 = 8;
 
+/// `OFFSET 0` keeps the planner from the index, which would fetch a page for each dead row.
 const ALL_LOADS: &str = "SELECT b.target, sum(b.depth)::int8 AS depth, sum(b.bytes)::int8 AS bytes, \
      sum(b.in_flight)::int8 AS in_flight, sum(b.accepted_total)::int8 AS accepted_total, \
      sum(b.delivered_total)::int8 AS delivered_total, hub_millis(hub_now()) AS now, \
-     max(b.touched_at) > hub_now() - interval '1 minute' AS is_recent FROM backlog b GROUP BY b.target";
+     max(b.touched_at) > hub_now() - interval '1 minute' AS is_recent \
+     FROM (SELECT * FROM backlog OFFSET 0) AS b GROUP BY b.target";
 /// Includes the age of the first message that is ready to go: one index lookup for each priority.
 pub(super) static TARGET_LOADS: LazyLock<String> = LazyLock::new(|| {
     format!(

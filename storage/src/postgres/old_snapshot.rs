@@ -37,6 +37,8 @@ const MIN_LAG_FOR_FLOORS: i64 = 1_000;
 const LAG_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the floors rise. They also stay behind by this time, which covers ordinary commits.
 const RAISE_INTERVAL: Duration = Duration::from_millis(200);
+/// Until the floors rise, all other scans get slower. So a busy server must not delay that for long.
+const MAX_RAISE_DELAY: Duration = Duration::from_secs(1);
 /// The longest pause between two scans without floors, and so the longest delay of a message below a floor.
 const MAX_FULL_SCAN_DELAY: Duration = Duration::from_secs(5);
 /// If such scans take longer, the snapshot is reported.
@@ -74,7 +76,9 @@ async fn raise_floors(inner: &Inner) {
                 Err(error) => tracing::debug!(%error, "the floors could not be raised"),
             }
         }
-        tokio::time::sleep(RAISE_INTERVAL.max(throttle_delay(started, inner.ports.clock.instant()))).await;
+
+        let delay = throttle_delay(started, inner.ports.clock.instant());
+        tokio::time::sleep(delay.clamp(RAISE_INTERVAL, MAX_RAISE_DELAY)).await;
     }
 }
 

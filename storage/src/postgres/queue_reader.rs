@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 
 use super::error::PgError;
+use super::floors::above_floor;
 use super::inner::Inner;
 use super::planned_claim::read_head;
 use super::row;
@@ -73,7 +74,9 @@ static SUM_LATER_RETRIES: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-pub(super) const LIST_HEADS: &str = include_str!("sql/list_heads.sql");
+pub(super) static LIST_HEADS: LazyLock<String> = LazyLock::new(|| {
+    format!(include_str!("sql/list_heads.sql"), above_floor = above_floor("$2", "$1::text"))
+});
 
 /// Looks for retries only among the first `$2` later messages, because a million scheduled ones may follow.
 pub(super) static COUNT_FLOWS: LazyLock<String> = LazyLock::new(|| {
@@ -166,7 +169,10 @@ impl QueueReader for Inner {
     async fn list_heads(&self, target: &ServiceName) -> Result<Vec<(Priority, FlowKey, Head)>, StoreError> {
         let read =
             |row: &PgRow| Ok((row::priority(row, "priority")?, row::flow(row, "flow")?, read_head(row)?));
-        self.read_queue(LIST_HEADS, target, &[], read).await
+
+        let query = || sqlx::query(LIST_HEADS.as_str()).bind(target.as_str()).bind(self.floors.to_json());
+        let rows = self.reads.read("listing the flows of a queue", self.default_deadline(), query).await;
+        rows.and_then(|rows| rows.iter().map(read).collect()).map_err(PgError::into_read_error)
     }
 
     async fn count_flows(

@@ -275,9 +275,7 @@ impl MessageStore for Store {
     }
 
     async fn backlog(&self, target: &ServiceName) -> Result<Backlog, StoreError> {
-        backlog::for_target(&self.inner.reads, target, self.inner.default_deadline())
-            .await
-            .map_err(PgError::into_read_error)
+        backlog::for_target(&self.inner, target).await.map_err(PgError::into_read_error)
     }
 
     async fn key_places(
@@ -310,9 +308,7 @@ impl MessageStore for Store {
     }
 
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
-        backlog::for_all_targets(&self.inner.reads, self.inner.default_deadline())
-            .await
-            .map_err(PgError::into_read_error)
+        backlog::for_all_targets(&self.inner).await.map_err(PgError::into_read_error)
     }
 
     async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {

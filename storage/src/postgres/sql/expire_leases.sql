@@ -1,6 +1,6 @@
 -- Removes claims whose leases have expired. Their nodes may have died during an attempt, so it is unknown whether the target
--- got the message. Leases that ended before $1 are skipped, because an earlier run found all of them. Always returns the
--- current time. Attempts begin in the cluster's time: for $4 and $5, see $3 and $4 in `insert.sql`.
+-- got the message. $1 is the floor of the leases.
+-- Attempts begin in the cluster's time: for $4 and $5, see $3 and $4 in `insert.sql`.
 -- The lease of a consumer (owner 0) counts as a retry, with the error $6.
 WITH moment AS MATERIALIZED (
     SELECT n.now, (CASE WHEN abs(hub_millis(n.now) - $4::int8) < 1000 THEN 0 ELSE hub_millis(n.now) - $4::int8 END - $5::int8)
@@ -33,4 +33,4 @@ counted AS (
     ON CONFLICT (target, slot) DO UPDATE SET in_flight = b.in_flight + excluded.in_flight,
         touched_at = excluded.touched_at
 )
-SELECT hub_millis(m.now) AS now, l.id, l.target, l.priority, l.flow, hub_millis(l.due) AS due FROM moment m LEFT JOIN expired l ON true
+SELECT l.id, l.target, l.priority, l.flow, hub_millis(l.due) AS due FROM expired l

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::message::NewMessage;
 use hub_core::port::DeliveryQueue;
-use hub_storage::postgres::internals::{self, OLDEST_SNAPSHOT, VACUUM_LAG};
+use hub_storage::postgres::internals::{self, OLDEST_SNAPSHOT, SUM_BACKLOGS, VACUUM_LAG};
 use hub_test_servers::{Kind, Namespace};
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, raw_sql};
@@ -24,6 +25,18 @@ const END_MESSAGES: &str = "INSERT INTO deliveries (id, target, priority, status
 const END_COUNTER_SHARDS: &str = "INSERT INTO backlog (target, slot, touched_at) \
      SELECT 'target', -n, now() FROM generate_series(1, 20000) n; \
      DELETE FROM backlog WHERE slot < 0";
+/// Leaves dead rows among the leases.
+const SETTLE_CLAIMS: &str = "INSERT INTO deliveries (id, target, priority, status, created_at, due, ends_at, owner, \
+      claimed_at, lease_end) \
+     SELECT gen_random_uuid(), 'target', 4, 'delivering', now(), now(), now() + interval '1 day', 1, now(), \
+      now() - n * interval '1 s' FROM generate_series(600, 20000) n; \
+     DELETE FROM deliveries WHERE owner = 1";
+/// Makes each extension of all leases slow, and records it in `extensions`.
+const SLOW_EXTENSIONS: &str = "CREATE TABLE extensions (); \
+     CREATE FUNCTION record_extension() RETURNS trigger LANGUAGE plpgsql AS \
+      $$ BEGIN INSERT INTO extensions DEFAULT VALUES; PERFORM pg_sleep(0.3); RETURN NULL; END $$; \
+     CREATE TRIGGER record_extension AFTER UPDATE ON deliveries FOR EACH STATEMENT \
+      WHEN (starts_with(current_query(), 'UPDATE deliveries d SET lease_end')) EXECUTE FUNCTION record_extension()";
 
 /// Holds a snapshot until the connection is dropped. Returns once these nodes use floors.
 pub(super) async fn hold_snapshot(db: &TestDatabase, nodes: &[&Node]) -> PgConnection {
@@ -37,9 +50,12 @@ pub(super) async fn hold_snapshot(db: &TestDatabase, nodes: &[&Node]) -> PgConne
     holder
 }
 
+fn statement(name: &str) -> &'static str {
+    internals::statements().into_iter().find(|(other, _)| *other == name).unwrap().1
+}
+
 /// How many blocks a statement reads. It is rolled back.
-async fn blocks_read(db: &TestDatabase, name: &str, arguments: &str) -> u64 {
-    let (_, statement) = internals::statements().into_iter().find(|(other, _)| *other == name).unwrap();
+async fn blocks_read(db: &TestDatabase, statement: &str, arguments: &str) -> u64 {
     let mut connection = db.connect().await;
     let prepare = format!("{}; PREPARE it AS {statement}", internals::session_settings());
     connection.execute(raw_sql(AssertSqlSafe(prepare))).await.unwrap();
@@ -102,12 +118,32 @@ async fn claims_and_polls_skip_the_dead_rows_of_ended_messages() {
         ("loads", "'{target}', FLOORS"),
         ("take parked", "'target', 1, 1000, 60000, FLOORS"),
     ] {
-        let from_the_start = blocks_read(&db, name, &arguments.replace("FLOORS", "NULL")).await;
-        let from_the_floors = blocks_read(&db, name, &arguments.replace("FLOORS", &floors)).await;
+        let from_the_start = blocks_read(&db, statement(name), &arguments.replace("FLOORS", "NULL")).await;
+        let from_the_floors = blocks_read(&db, statement(name), &arguments.replace("FLOORS", &floors)).await;
         assert!(from_the_floors * 3 < from_the_start, "{name}: {from_the_floors} of {from_the_start} blocks");
     }
 
     deliver_head(&node, waiting).await;
+    node.stop().await;
+}
+
+/// The index is ordered by flow first, so its own pages are still read.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_listing_of_flows_fetches_no_dead_rows_below_the_floors() {
+    let db = TestDatabase::migrated().await;
+    let node = Node::start(&db.url, 1);
+    let _holder = hold_snapshot(&db, &[&node]).await;
+    node.accept(node.message("target")).await.unwrap();
+    db.sql(END_MESSAGES).await;
+
+    let floors = internals::floors(&node.store).unwrap();
+    let without_floors = blocks_read(&db, statement("list heads"), "'target', NULL").await;
+    let with_floors = blocks_read(&db, statement("list heads"), &format!("'target', '{floors}'")).await;
+
+    let pages = "SELECT pg_relation_size('deliveries') / 8192";
+    let table_pages: i64 = db.connect().await.fetch_one(pages).await.unwrap().get(0);
+    let skipped = without_floors.saturating_sub(with_floors);
+    assert!(skipped > table_pages.cast_unsigned() * 9 / 10, "{skipped} of {table_pages} pages were skipped");
     node.stop().await;
 }
 
@@ -120,10 +156,39 @@ async fn the_poll_for_due_messages_skips_the_dead_rows_of_the_counters() {
     db.sql(END_COUNTER_SHARDS).await;
 
     let floors = internals::floors(&node.store).unwrap();
-    let without_floors = blocks_read(&db, "due", "0, NULL, true, '{}'").await;
-    let with_floors = blocks_read(&db, "due", &format!("0, '{floors}', true, '{{target}}'")).await;
+    let without_floors = blocks_read(&db, statement("due"), "0, NULL, true, '{}'").await;
+    let with_floors = blocks_read(&db, statement("due"), &format!("0, '{floors}', true, '{{target}}'")).await;
 
     assert!(with_floors * 3 < without_floors, "{with_floors} of {without_floors} blocks");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_sums_of_the_backlogs_skip_the_dead_rows_of_settled_claims() {
+    let db = TestDatabase::migrated().await;
+    let node = Node::start(&db.url, 1);
+    let _holder = hold_snapshot(&db, &[&node]).await;
+    db.sql(SETTLE_CLAIMS).await;
+
+    node.store.due().await.unwrap();
+
+    let from_the_start = blocks_read(&db, SUM_BACKLOGS, "0").await;
+    let from_the_floor =
+        blocks_read(&db, SUM_BACKLOGS, &internals::lease_floor(&node.store).to_string()).await;
+    assert!(from_the_floor * 3 < from_the_start, "{from_the_floor} of {from_the_start} blocks");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_polls_after_a_start_extend_the_leases_only_once() {
+    let db = TestDatabase::migrated().await;
+    db.sql(SLOW_EXTENSIONS).await;
+    let node = Node::start(&db.url, 1);
+
+    try_join_all((0..4).map(|_| node.store.due())).await.unwrap();
+
+    let count: i64 = db.connect().await.fetch_one("SELECT count(*) FROM extensions").await.unwrap().get(0);
+    assert_eq!(count, 1);
     node.stop().await;
 }
 
