@@ -37,11 +37,6 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// In a shorter run, keys, logs and caches still fill up.
 const LEVELS_OFF_AFTER: Duration = Duration::from_secs(30 * 60);
 
-#[test]
-fn every_promise_holds_on_the_built_in_store() -> anyhow::Result<()> {
-    soak_on(Store::BuiltIn, Vacuum::Free)
-}
-
 fn soak_on(store: Store, vacuum: Vacuum) -> anyhow::Result<()> {
     if let Some(path) = std::env::var_os("HUB_SOAK_HISTORY") {
         return judge(Path::new(&path));
@@ -144,16 +139,27 @@ fn judge(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-mod extended {
+/// A debug build needs more than one processor for this work. With much less, heartbeats are so late that no
+/// leader lasts.
+mod exclusive {
     use super::*;
 
     #[test]
-    fn every_promise_holds_on_all_three_servers() -> anyhow::Result<()> {
-        soak_on(Store::Servers, Vacuum::Free)
+    fn every_promise_holds_on_the_built_in_store() -> anyhow::Result<()> {
+        soak_on(Store::BuiltIn, Vacuum::Free)
     }
 
-    #[test]
-    fn every_promise_holds_while_an_old_transaction_holds_back_vacuum() -> anyhow::Result<()> {
-        soak_on(Store::Servers, Vacuum::HeldBack)
+    mod extended {
+        use super::*;
+
+        #[test]
+        fn every_promise_holds_on_all_three_servers() -> anyhow::Result<()> {
+            soak_on(Store::Servers, Vacuum::Free)
+        }
+
+        #[test]
+        fn every_promise_holds_while_an_old_transaction_holds_back_vacuum() -> anyhow::Result<()> {
+            soak_on(Store::Servers, Vacuum::HeldBack)
+        }
     }
 }
