@@ -17,6 +17,7 @@ use super::floors::above_floor;
 use super::inner::Inner;
 use super::planned_claim::read_head;
 use super::row;
+use super::tables::PgQuery;
 use crate::queue_reader::QueueReader;
 
 /// A count of later retries stays valid for this many times as long as it took.
@@ -140,6 +141,14 @@ impl Inner {
                 query.bind(number.cast_signed())
             })
         };
+        self.read_rows(query, read).await
+    }
+
+    async fn read_rows<T>(
+        &self,
+        query: impl Fn() -> PgQuery + Send,
+        read: fn(&PgRow) -> Result<T, PgError>,
+    ) -> Result<Vec<T>, StoreError> {
         let rows = self.reads.read("measuring a queue", self.default_deadline(), query).await;
         rows.and_then(|rows| rows.iter().map(read).collect()).map_err(PgError::into_read_error)
     }
@@ -171,8 +180,7 @@ impl QueueReader for Inner {
             |row: &PgRow| Ok((row::priority(row, "priority")?, row::flow(row, "flow")?, read_head(row)?));
 
         let query = || sqlx::query(LIST_HEADS.as_str()).bind(target.as_str()).bind(self.floors.to_json());
-        let rows = self.reads.read("listing the flows of a queue", self.default_deadline(), query).await;
-        rows.and_then(|rows| rows.iter().map(read).collect()).map_err(PgError::into_read_error)
+        self.read_rows(query, read).await
     }
 
     async fn count_flows(
