@@ -1,9 +1,10 @@
 //! A checkout waits for a payment and an approval, while leaders die, all nodes die, a backup is restored, or
-//! PostgreSQL loses writes.
+//! PostgreSQL restarts or loses writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::Context;
 use http_body_util::BodyExt;
@@ -136,6 +137,73 @@ mod extended {
                 let again = shop.api.call(Method::POST, "/sagas", Some(&checkout("old", WAIT))).await?;
                 anyhow::ensure!(again.code() == "HUB-1704" && again.body["saga_id"] == archived, "{again:?}");
                 Ok(())
+            })
+            .await
+        })
+    }
+
+    #[test]
+    fn a_saga_completes_if_its_abort_is_refused_because_postgres_has_restarted() -> anyhow::Result<()> {
+        scenario::run_concurrently("waits-abort-restart", async |dir| {
+            let postgres = Server::launch(Kind::Postgres).await?;
+            let cluster = Cluster::start_with(dir, 1, &[], &[("DATABASE_URL", postgres.url())]).await?;
+            run(cluster, async |_, shop| {
+                shop.api.put("/services/shipping/pause").await?;
+                let saga = shop.start_signalled("order").await?;
+                wait::until("the pivot is stored", DELIVERY_TIMEOUT, async || {
+                    let backlog = shop.api.get("/services/shipping/backlog").await?;
+                    Ok((backlog["depth"] == 1).then_some(()))
+                })
+                .await?;
+
+                postgres.restart().await?;
+                wait::until("the abort is refused", DELIVERY_TIMEOUT, async || {
+                    let abort = shop.api.call(Method::POST, &format!("/sagas/{saga}/abort"), None).await?;
+                    anyhow::ensure!(abort.code() == "HUB-1702", "{abort:?}");
+                    Ok(Some(()))
+                })
+                .await?;
+                let refused = shop.api.get(&format!("/sagas/{saga}")).await?;
+                anyhow::ensure!(refused["status"] == "running", "{refused}");
+
+                shop.api.put("/services/shipping/resume").await?;
+                shop.verify_shipped(&saga, "order").await
+            })
+            .await
+        })
+    }
+
+    #[test]
+    fn a_wait_that_ends_during_an_outage_of_postgres_takes_its_signal_afterwards() -> anyhow::Result<()> {
+        /// In seconds. Long enough to stop the server on a busy machine.
+        const WAIT: u32 = 15;
+        /// Both waits are then overdue by more than five seconds.
+        const OUTAGE: Duration = Duration::from_secs(WAIT as u64 + 6);
+
+        scenario::run_concurrently("waits-outage", async |dir| {
+            let postgres = Server::launch(Kind::Postgres).await?;
+            let cluster = Cluster::start_with(dir, 1, &[], &[("DATABASE_URL", postgres.url())]).await?;
+            run(cluster, async |_, shop| {
+                let approved = shop.start("order", WAIT).await?;
+                let forgotten = shop.start("forgotten", WAIT).await?;
+                for (saga, key) in [(&approved, "order"), (&forgotten, "forgotten")] {
+                    shop.signal(key, "pay").await?;
+                    shop.await_wait(saga, "approve").await?;
+                }
+
+                postgres.stop().await?;
+                let signal = json!({ "key": "order", "step": "approve", "value": "approve order" });
+                let refused =
+                    shop.api.call_once(Method::POST, "/sagas/signal", Some("1"), Some(&signal)).await?;
+                anyhow::ensure!(refused.status == 503, "{refused:?}");
+                tokio::time::sleep(OUTAGE).await;
+                postgres.start().await?;
+
+                // The sender repeats its signal only after the hub has resumed its work.
+                shop.verify_shipped(&shop.start_signalled("later").await?, "later").await?;
+                shop.signal("order", "approve").await?;
+                shop.verify_shipped(&approved, "order").await?;
+                shop.verify_refunded(&forgotten, "timeout").await.map(drop)
             })
             .await
         })

@@ -87,7 +87,7 @@ impl SagaDriver {
             () = self.ports.for_each_change(|before, after| self.record_changes(before, after)) => {}
             () = self.ports.for_each_entry(|state| state.sagas.by_message(), |saga| Arc::clone(&self.moves).run(saga)) => {}
             () = self.moves.observer.run() => {}
-            () = waits::time_out(&self.ports) => {}
+            () = waits::time_out(&self.ports, &self.markers) => {}
             () = ends.run() => {}
             () = archiving => {}
         }

@@ -4,7 +4,7 @@
 //! and run into their deadlines before any of them has finished.
 
 use hub_core::id::MessageId;
-use hub_core::message::{Record, Status};
+use hub_core::message::Status;
 use hub_core::port::{Consistency, StoreError};
 use hub_core::saga::Observation;
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -89,16 +89,15 @@ impl Observer {
         let records = store.get_many(ids, Consistency::Linearizable, deadline).await;
         let summaries = queue.statuses(ids, Consistency::Stale, deadline).await?;
 
-        let has_ended = |record: &Record| !record.status.is_open();
-        let any_ended = records.iter().flatten().flatten().any(has_ended);
-        let suspect_until = if any_ended { self.markers.may_lack_writes_until().await? } else { None };
+        // Open messages count too: an abort must not withdraw a pivot whose attempt may have been lost.
+        let suspect_until = self.markers.may_lack_writes_until().await?;
 
         let observed = records.into_iter().zip(summaries).map(|(record, summary)| {
             let Some(record) = record? else { return Ok(None) };
             let observation =
                 Observation::new(&record, summary.is_none_or(|summary| summary.has_unanswered_attempt));
 
-            let is_suspect = has_ended(&record) && Some(record.message.id.time()) <= suspect_until;
+            let is_suspect = Some(record.message.id.time()) <= suspect_until;
             Ok(Some(if is_suspect { observation.after_database_restart() } else { observation }))
         });
         Ok(observed.collect())
