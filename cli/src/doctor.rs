@@ -55,8 +55,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if findings.iter().any(Finding::is_failing) { Err(Failure::Reported(Exit::Failed)) } else { Ok(()) }
 }
 
-/// Only a running node knows whether its database is the current one, whether its writes end, and how far
-/// away its peers are.
+/// Only a running node knows whether its database is the current one and has its control state, whether its
+/// writes end, and how far away its peers are.
 async fn ask_running_node(folder: &Path, authorities: Option<Vec<u8>>) -> Option<Finding> {
     let url = Endpoints::read(folder)?.rest_url.parse().ok()?;
     let client = Options { urls: vec![url], token: None, timeout: NODE_TIMEOUT, authorities }.build().ok()?;
@@ -65,6 +65,7 @@ async fn ask_running_node(folder: &Path, authorities: Option<Vec<u8>>) -> Option
     let problems = [
         (Check::STORE, CheckStatus::Failing),
         (Check::PROGRESS, CheckStatus::Failing),
+        (Check::CONTROL_COPY, CheckStatus::Degraded),
         (Check::DISTANCE, CheckStatus::Degraded),
     ];
     problems.into_iter().find_map(|(name, status)| {

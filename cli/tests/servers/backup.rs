@@ -11,6 +11,7 @@ use hub_node_workers::clock::HubClock;
 use hub_test_servers::{Kind, Namespace, Server};
 
 use crate::support::backup::{QUIET_PERIOD, assert_restore_hold, path, pause, run_ok};
+use crate::support::user::User;
 use crate::support::{Http, Receiver, TestNode, configuration, settings, start_expecting_error, until};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,6 +162,11 @@ async fn an_empty_node_and_an_older_backup_name_the_copy_and_leave_it_alone() ->
         let mut node = lost.start(name).await?;
         lost.wait_for_overview(&node, "backup restore --from-database", true).await?;
         ensure!(!lost.has_target(&node).await?, "{name}");
+
+        let mut doctor = User { home: lost.folder.path(), url: &node.url }.command("doctor --data");
+        doctor.arg(name).env("DATABASE_URL", lost.database.url()).env("SECRET_KEY", KEY);
+        let findings = String::from_utf8(doctor.output().await?.stdout)?;
+        ensure!(findings.contains("--from-database"), "{name}: {findings}");
         node.stop().await;
     }
 

@@ -222,6 +222,8 @@ pub struct Check {
 impl Check {
     /// The name of the check of the database.
     pub const STORE: &'static str = "store";
+    /// The name of the check of the database's copy of the control state.
+    pub const CONTROL_COPY: &'static str = "control_copy";
     /// The name of the check with which a node reports that its writes to disk do not end.
     pub const PROGRESS: &'static str = "progress";
     /// The name of the check with which a node reports that the cluster's formats are too old to serve with.

@@ -85,7 +85,7 @@ impl ControlCopy {
                 (CheckStatus::Ok, "the leader copies the control state to the database".to_owned())
             }
         };
-        Check { name: "control_copy", status, detail }
+        Check { name: Check::CONTROL_COPY, status, detail }
     }
 
     /// Why this node has to stop, if it does.
