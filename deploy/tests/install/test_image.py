@@ -38,17 +38,23 @@ def start(image: str, volume: str, *options: str) -> str:
     return container(*CONFINED, *quick, "-v", volume, *options, image)
 
 
+def await_ready(node: str) -> None:
+    """The image's health check shows only that the process is alive."""
+    await_true("it is healthy", lambda: state(node, "Health.Status") == "healthy")
+    await_true("it is ready", lambda: passes(f"{address(node)}/readyz"), state=lambda: log(node))
+
+
 def test_a_confined_container_delivers_and_keeps_its_messages(image: str) -> None:
     with removed_after("volume") as volumes, removed_after("container") as nodes:
         volumes.append(run("docker", "volume", "create").strip())
         nodes.append(start(image, f"{volumes[0]}:/data"))
-        await_true("it is healthy", lambda: state(nodes[0], "Health.Status") == "healthy")
+        await_ready(nodes[0])
         deliver_through([address(nodes[0])], token(nodes[0]), gateway(nodes[0]))
         run("docker", "stop", "-t", "40", nodes[0])
         assert state(nodes[0], "ExitCode") == "0"
 
         nodes.append(start(image, f"{volumes[0]}:/data"))
-        await_true("it is healthy again", lambda: state(nodes[1], "Health.Status") == "healthy")
+        await_ready(nodes[1])
         listed = run("docker", "exec", "-e", f"MESSAGE_HUB_TOKEN={token(nodes[1])}", nodes[1],
                      "message-hub", "messages", "list", "-o", "json")  # fmt: skip
         assert [message["target_service"] for message in json.loads(listed)["items"]] == ["receiver"]
@@ -98,14 +104,14 @@ def test_any_user_may_run_it_on_a_volume_of_its_own(image: str) -> None:
         as_root = ("--user", "0", "--entrypoint", "chown", "-v", f"{volumes[0]}:/data:nocopy")
         in_container(*as_root, image, "1234:1234", "/data")
         nodes.append(start(image, f"{volumes[0]}:/data:nocopy", "--user", "1234:1234"))
-        await_true("it is healthy", lambda: state(nodes[0], "Health.Status") == "healthy")
+        await_ready(nodes[0])
 
 
 def test_schedules_know_time_zones_without_the_files_of_the_system(image: str) -> None:
     with removed_after("volume") as volumes, removed_after("container") as nodes:
         volumes.append(run("docker", "volume", "create").strip())
         nodes.append(start(image, f"{volumes[0]}:/data", "--tmpfs", "/usr/share/zoneinfo"))
-        await_true("it is healthy", lambda: state(nodes[0], "Health.Status") == "healthy")
+        await_ready(nodes[0])
         hub = ("docker", "exec", "-e", f"MESSAGE_HUB_TOKEN={token(nodes[0])}", nodes[0], "message-hub")
         run(*hub, "services", "register", "reports", "--mode", "pull")
         timing = ("--cron", "30 2 1 7 *", "--time-zone", "Europe/Berlin")
