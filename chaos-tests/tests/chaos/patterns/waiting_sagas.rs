@@ -178,7 +178,7 @@ mod extended {
         /// In seconds. Long enough to stop the server on a busy machine.
         const WAIT: u32 = 15;
         /// Both waits are then overdue by more than five seconds.
-        const OUTAGE: Duration = Duration::from_secs(WAIT as u64 + 6);
+        const OUTAGE_DURATION: Duration = Duration::from_secs(WAIT as u64 + 6);
 
         scenario::run_concurrently("waits-outage", async |dir| {
             let postgres = Server::launch(Kind::Postgres).await?;
@@ -196,7 +196,7 @@ mod extended {
                 let refused =
                     shop.api.call_once(Method::POST, "/sagas/signal", Some("1"), Some(&signal)).await?;
                 anyhow::ensure!(refused.status == 503, "{refused:?}");
-                tokio::time::sleep(OUTAGE).await;
+                tokio::time::sleep(OUTAGE_DURATION).await;
                 postgres.start().await?;
 
                 // The sender repeats its signal only after the hub has resumed its work.

@@ -139,8 +139,8 @@ fn judge(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A debug build needs more than one processor for this work. With much less, heartbeats are so late that no
-/// leader lasts.
+/// In a debug build, this work keeps more than one processor busy. Beside other clusters, heartbeats can be
+/// so late that no leader lasts.
 mod exclusive {
     use super::*;
 
