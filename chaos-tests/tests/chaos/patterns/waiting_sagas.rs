@@ -193,9 +193,14 @@ mod extended {
 
                 postgres.stop().await?;
                 let signal = json!({ "key": "order", "step": "approve", "value": "approve order" });
-                let refused =
-                    shop.api.call_once(Method::POST, "/sagas/signal", Some("1"), Some(&signal)).await?;
-                anyhow::ensure!(refused.status == 503, "{refused:?}");
+                // A call gets 504 until the node has noticed that its connections are closed.
+                wait::until("the signal is refused", DELIVERY_TIMEOUT, async || {
+                    let refused =
+                        shop.api.call_once(Method::POST, "/sagas/signal", Some("1"), Some(&signal)).await?;
+                    anyhow::ensure!(refused.status == 503, "{refused:?}");
+                    Ok(Some(()))
+                })
+                .await?;
                 tokio::time::sleep(OUTAGE_DURATION).await;
                 postgres.start().await?;
 
