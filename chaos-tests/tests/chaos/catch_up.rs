@@ -59,19 +59,6 @@ mod extended {
     }
 
     #[test]
-    fn a_short_absence_is_served_from_the_log_by_a_leader_that_never_saw_the_follower() -> anyhow::Result<()>
-    {
-        scenario::run_concurrently("catch-up-log", async |dir| {
-            let mut absence = Absence::begin(Cluster::start(dir, 3, &[]).await?).await?;
-            absence.restart_others(|_| {}).await?;
-            absence.add_entries(|group| group.snapshot_index > absence.last_index + 2_500).await?;
-
-            absence.follower().start(&[]).await?;
-            absence.end(0).await
-        })
-    }
-
-    #[test]
     fn a_transfer_that_pins_too_much_ends_and_says_why() -> anyhow::Result<()> {
         scenario::run_concurrently("catch-up-bound", async |dir| {
             let mut absence = Absence::long(dir).await?;
@@ -186,6 +173,20 @@ mod extended {
                 stored?;
                 absence.follower().thaw()?;
                 absence.end(1).await
+            })
+        }
+
+        /// Beside other clusters, the nodes cannot write this many entries within the time limit.
+        #[test]
+        fn a_short_absence_is_served_from_the_log_by_a_leader_that_never_saw_the_follower()
+        -> anyhow::Result<()> {
+            scenario::run_concurrently("catch-up-log", async |dir| {
+                let mut absence = Absence::begin(Cluster::start(dir, 3, &[]).await?).await?;
+                absence.restart_others(|_| {}).await?;
+                absence.add_entries(|group| group.snapshot_index > absence.last_index + 2_500).await?;
+
+                absence.follower().start(&[]).await?;
+                absence.end(0).await
             })
         }
     }

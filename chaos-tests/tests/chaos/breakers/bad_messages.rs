@@ -124,12 +124,15 @@ async fn many_alone(harness: &Harness) -> anyhow::Result<()> {
 }
 
 mod extended {
-    use super::*;
+    /// A good message must get through the broker within three seconds of a burst of bad ones.
+    mod exclusive {
+        use super::super::*;
 
-    #[test]
-    fn bad_messages_do_not_stop_their_service_with_a_broker() -> anyhow::Result<()> {
-        scenario::run_concurrently("bad-messages-rabbitmq", async |dir| {
-            Box::pin(bad_messages(dir, Store::PostgresAndRabbitMq)).await
-        })
+        #[test]
+        fn bad_messages_do_not_stop_their_service_with_a_broker() -> anyhow::Result<()> {
+            scenario::run_concurrently("bad-messages-rabbitmq", async |dir| {
+                Box::pin(bad_messages(dir, Store::PostgresAndRabbitMq)).await
+            })
+        }
     }
 }

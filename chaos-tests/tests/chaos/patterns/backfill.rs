@@ -172,12 +172,18 @@ mod extended {
     use super::*;
 
     #[test]
-    fn a_new_subscriber_gets_each_key_whole_and_in_order_while_leaders_are_killed() -> anyhow::Result<()> {
-        run("backfill", None)
-    }
-
-    #[test]
     fn a_new_subscriber_gets_each_key_whole_and_in_order_on_postgres() -> anyhow::Result<()> {
         run("backfill-postgres", Some(ServerSet::Postgres))
+    }
+
+    mod exclusive {
+        use super::*;
+
+        /// Beside other clusters, many writes of the job time out, and it can exceed the time limit.
+        #[test]
+        fn a_new_subscriber_gets_each_key_whole_and_in_order_while_leaders_are_killed() -> anyhow::Result<()>
+        {
+            run("backfill", None)
+        }
     }
 }
