@@ -124,9 +124,11 @@ async fn many_alone(harness: &Harness) -> anyhow::Result<()> {
 }
 
 mod extended {
+    use super::*;
+
     /// A good message must get through the broker within three seconds of a burst of bad ones.
     mod exclusive {
-        use super::super::*;
+        use super::*;
 
         #[test]
         fn bad_messages_do_not_stop_their_service_with_a_broker() -> anyhow::Result<()> {

@@ -194,13 +194,13 @@ mod extended {
                 postgres.stop().await?;
                 let signal = json!({ "key": "order", "step": "approve", "value": "approve order" });
                 // A call gets 504 until the node has noticed that its connections are closed.
-                wait::until("the signal is refused", DELIVERY_TIMEOUT, async || {
-                    let refused =
+                let refused = wait::until("the signal has a known outcome", DELIVERY_TIMEOUT, async || {
+                    let response =
                         shop.api.call_once(Method::POST, "/sagas/signal", Some("1"), Some(&signal)).await?;
-                    anyhow::ensure!(refused.status == 503, "{refused:?}");
-                    Ok(Some(()))
+                    Ok((response.status != 504).then_some(response))
                 })
                 .await?;
+                anyhow::ensure!(refused.status == 503, "{refused:?}");
                 tokio::time::sleep(OUTAGE_DURATION).await;
                 postgres.start().await?;
 
