@@ -9,7 +9,7 @@ runs:
         python-version: "3.11"
     - uses: actions/setup-node@v6
       with:
-        node-version: 20
+        node-version: 26
         package-manager-cache: false
     - run: bash .ci/runner
       shell: bash

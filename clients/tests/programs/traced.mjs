@@ -1,14 +1,19 @@
 // A shop and its mail service with OpenTelemetry. An order goes through the outbox table to the topic `orders`.
 
-import { trace } from "@opentelemetry/api";
+import { context, propagation, trace } from "@opentelemetry/api";
+import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
+import { W3CTraceContextPropagator } from "@opentelemetry/core";
 import { OTLPTraceExporter } from "@opentelemetry/exporter-trace-otlp-proto";
 import { UndiciInstrumentation } from "@opentelemetry/instrumentation-undici";
-import { NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
+import { SimpleSpanProcessor, TracerProvider } from "@opentelemetry/sdk-trace";
 import Fastify from "fastify";
 import Sqlite from "libsql";
 import { Hub, outgoing, Receiver, Reject, SQLiteDatabase } from "message-hub";
 
-new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(new OTLPTraceExporter())] }).register();
+const spanProcessors = [new SimpleSpanProcessor({ exporter: new OTLPTraceExporter() })];
+trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors }));
+context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
+propagation.setGlobalPropagator(new W3CTraceContextPropagator());
 new UndiciInstrumentation().enable();
 
 const database = new SQLiteDatabase(new Sqlite("shop.db", { timeout: 30_000 }));

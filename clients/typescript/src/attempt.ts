@@ -103,8 +103,8 @@ export class Attempt {
 
   /** Runs a handler inside `once`. Its transaction ends when the signal aborts, but its code goes on. */
   async track(work: () => unknown): Promise<unknown> {
-    let end = () => {};
-    this.#trackedEnds.push(new Promise((resolve) => (end = resolve)));
+    const { promise, resolve: end } = Promise.withResolvers<void>();
+    this.#trackedEnds.push(promise);
     try {
       return await work();
     } finally {

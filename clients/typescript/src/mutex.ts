@@ -9,8 +9,8 @@ export class Mutex {
 
   async run<T>(work: () => T | Promise<T>): Promise<T> {
     const previous = this.#last;
-    let release = () => {};
-    this.#last = new Promise((resolve) => (release = resolve));
+    const { promise, resolve: release } = Promise.withResolvers<void>();
+    this.#last = promise;
     this.#users++;
 
     try {

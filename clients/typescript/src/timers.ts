@@ -26,8 +26,8 @@ export function aborted(signal: AbortSignal): Promise<void> {
 
 /** Like `work`, but rejects with the reason as soon as the signal aborts. */
 export async function unlessAborted<T>(work: Promise<T>, signal?: AbortSignal): Promise<T> {
-  let onAbort = () => {};
-  const abort = new Promise<never>((_, reject) => (onAbort = () => reject(signal?.reason as Error)));
+  const { promise: abort, reject } = Promise.withResolvers<never>();
+  const onAbort = () => reject(signal?.reason);
   if (signal?.aborted) onAbort();
   signal?.addEventListener("abort", onAbort);
   try {

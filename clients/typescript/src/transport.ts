@@ -232,7 +232,7 @@ async function attempt(
   timeoutMs: number,
   signal?: AbortSignal,
 ): Promise<{ result: unknown } | FailedAttempt> {
-  // Not `AbortSignal.any`: on Node.js 20, it keeps a reference for each call as long as `signal` lives.
+  // Not `AbortSignal.any`: `fetch` would reject with the reason of `signal`, which may be any value.
   const controller = new AbortController();
   const abort = () => controller.abort(new Error("timeout"));
   const timer = setTimeout(abort, Math.max(timeoutMs, MIN_ATTEMPT_MS));

@@ -1,15 +1,13 @@
 // Statements that the application has prepared before `new SQLiteDatabase`.
 
 import assert from "node:assert/strict";
+import { DatabaseSync } from "node:sqlite";
 import { test } from "node:test";
 
 import Libsql from "libsql";
 import { SQLiteDatabase } from "message-hub";
 
 import { deferred } from "./support.mjs";
-
-// Node.js 20 lacks it.
-const { DatabaseSync } = await import("node:sqlite").catch(() => ({}));
 
 function open(Driver) {
   const connection = new Driver(":memory:");
@@ -24,7 +22,7 @@ function open(Driver) {
   };
 }
 
-for (const Driver of [Libsql, DatabaseSync].filter(Boolean)) {
+for (const Driver of [Libsql, DatabaseSync]) {
   test(`an older statement cannot write in another caller's transaction (${Driver.name})`, async () => {
     const { connection, insert, returning, effects } = open(Driver);
     const unrelated = open(Driver);

@@ -127,8 +127,7 @@ test("a returned class of errors is a failure", async () => {
 });
 
 test("a returned iterator whose callbacks have not run is a failure", async () => {
-  // Node.js 20 lacks the helpers of iterators.
-  const lazy = [1].values().map?.(String) ?? { [Symbol.toStringTag]: "Iterator Helper" };
+  const lazy = [1].values().map(String);
 
   for (const result of [lazy, { lazy }]) {
     await assert.rejects(

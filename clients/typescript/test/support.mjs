@@ -11,8 +11,8 @@ export async function until(condition) {
 
 /** A promise with its `resolve`. */
 export function deferred() {
-  let resolve;
-  return Object.assign(new Promise((given) => (resolve = given)), { resolve });
+  const { promise, resolve } = Promise.withResolvers();
+  return Object.assign(promise, { resolve });
 }
 
 export async function pullService(server, name) {
