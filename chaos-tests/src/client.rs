@@ -79,7 +79,7 @@ impl Client {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs();
         let claims =
             serde_json::json!({ "sub": service, "scope": SCOPES, "iat": now, "exp": now + TOKEN_LIFETIME });
-        let key = jsonwebtoken::EncodingKey::from_secret(SECRET_KEY.as_bytes());
+        let key = jsonwebtoken::EncodingKey::from_secret(SECRET_KEY.as_bytes())?;
         let token = jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key)?;
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);

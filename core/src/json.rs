@@ -92,7 +92,7 @@ pub fn scan_first(text: &str, limit: usize, max_members: usize) -> Result<JsonSh
     loop {
         scanner.skip_whitespace();
         let start = scanner.position;
-        let at_top = scanner.open.as_slice() == [b'{'];
+        let at_top = scanner.open.as_slice() == b"{";
         match expect {
             Expect::Name | Expect::NameOrEnd => {
                 if matches!(expect, Expect::NameOrEnd) && scanner.eat(b'}') {

@@ -4,7 +4,7 @@
 #   docker build -f deploy/docker/Dockerfile -t message-hub --build-arg BINARY=message-hub target/dist
 # LICENSE and THIRD-PARTY-NOTICES.txt are then taken from that folder, if it has them, as the unpacked tarball does.
 ARG BASE=debian:trixie-slim
-ARG RUST=rust:1.95-trixie
+ARG RUST=rust:1.100-trixie
 ARG BINARY=""
 
 FROM ${RUST} AS program

@@ -10,6 +10,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use hub_types::raw_json::compact;
+use minijinja::value::Serde;
 use minijinja::{Value, context};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -51,14 +52,14 @@ pub(crate) async fn submit(State(console): State<Arc<Console>>, parts: Parts, bo
             .await;
     }
     let me = match request.get("/api/v1/session").await {
-        Ok(me) => Value::from_serialize(me),
+        Ok(me) => Value::from(Serde(me)),
         Err(problem) => return problem_page(&request, &problem).await,
     };
     match call_api(&request, &form).await {
         Ok(found) if form.get("show").is_some() => {
             let then = redirect_target(form.get("then")).to_owned();
             let service = form.get("service");
-            let data = context! { answer => Value::from_serialize(found), then, service };
+            let data = context! { answer => Serde(found), then, service };
             let title = form.get("show").unwrap_or_default();
             render(&request, StatusCode::OK, me, Page::plain("result.html", title, data))
         }

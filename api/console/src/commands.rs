@@ -18,7 +18,7 @@ pub(crate) fn template_functions() -> Value {
             render(pattern, &values.iter().map(text).collect::<Vec<_>>())
         })
     };
-    PATTERNS.iter().map(|(name, pattern)| (*name, function(pattern))).collect()
+    Value::from_pairs(PATTERNS.iter().map(|(name, pattern)| (*name, function(pattern))))
 }
 
 /// The same call with `curl`. The token stays in the environment.

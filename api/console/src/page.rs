@@ -11,6 +11,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use futures::future::BoxFuture;
+use minijinja::value::Serde;
 use minijinja::{Value, context};
 use url::Url;
 use url::form_urlencoded::{Serializer, byte_serialize};
@@ -59,7 +60,7 @@ where
         Box::pin(async move {
             let request = PageRequest::new(&console, &parts);
             let me = match request.get("/api/v1/session").await {
-                Ok(me) => Value::from_serialize(me),
+                Ok(me) => Value::from(Serde(me)),
                 Err(problem) => return problem_page(&request, &problem).await,
             };
             if request.path().is_empty()
@@ -91,7 +92,7 @@ pub(crate) async fn problem_page(request: &PageRequest, problem: &Problem) -> Re
 /// the same form again: with the same key, it is carried out only once.
 pub(crate) async fn form_problem_page(request: &PageRequest, problem: &Problem, form: &Params) -> Response {
     let is_transient = problem.status.is_server_error() || problem.status == StatusCode::TOO_MANY_REQUESTS;
-    let fields = is_transient.then(|| Value::from_serialize(form.iter().collect::<Vec<_>>()));
+    let fields = is_transient.then(|| Value::from(Serde(form.iter().collect::<Vec<_>>())));
     render_problem(request, problem, fields.unwrap_or_default()).await
 }
 
@@ -102,9 +103,9 @@ async fn render_problem(request: &PageRequest, problem: &Problem, again: Value) 
         return Redirect::to(&format!("{HOME}/sign-in?then={here}{ended}")).into_response();
     }
     // Whoever has not signed in sees the problem without the menu.
-    let me = request.get("/api/v1/session").await.map_or(Value::UNDEFINED, Value::from_serialize);
+    let me = request.get("/api/v1/session").await.map_or(Value::UNDEFINED, |me| Serde(me).into());
     let title = problem.body["title"].as_str().unwrap_or("The hub refused this");
-    let data = context! { problem => Value::from_serialize(&problem.body), again };
+    let data = context! { problem => Serde(&problem.body), again };
     render(request, problem.status, me, Page::plain("problem.html", title, data))
 }
 
@@ -134,10 +135,10 @@ pub(crate) fn render(request: &PageRequest, status: StatusCode, me: Value, page:
         command => page.command,
         origin => request.origin(),
         path => request.path(),
-        form => form.text,
+        form => &form.text,
         done => request.query().get("done"),
         sso_origin => console.sso_origin(),
-        version => console.settings.version,
+        version => &console.settings.version,
     };
     let written = console
         .templates

@@ -1,13 +1,13 @@
 //! Random values for forms.
 
 use jiff::Timestamp;
-use rand::TryRngCore;
-use rand::rngs::OsRng;
+use rand::TryRng;
+use rand::rngs::SysRng;
 
 /// Nobody can guess it. `None` if the system has no randomness.
 pub(crate) fn random() -> Option<u128> {
     let mut bytes = [0; 16];
-    OsRng.try_fill_bytes(&mut bytes).ok()?;
+    SysRng.try_fill_bytes(&mut bytes).ok()?;
     Some(u128::from_be_bytes(bytes))
 }
 

@@ -9,6 +9,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use hub_types::login::START_PATH;
+use minijinja::value::Serde;
 use minijinja::{Value, context};
 
 use crate::action::redirect_target;
@@ -38,7 +39,7 @@ pub(crate) async fn form(State(console): State<Arc<Console>>, parts: Parts) -> R
 }
 
 pub(crate) fn failure_page(request: &PageRequest, then: &str, problem: &Problem) -> Response {
-    page(request, problem.status, context! { then, problem => Value::from_serialize(&problem.body) })
+    page(request, problem.status, context! { then, problem => Serde(&problem.body) })
 }
 
 /// The same after a sign-in at the provider. If the command line has begun that, another try ends there, too.
@@ -49,7 +50,7 @@ pub(crate) fn sso_failure_page(
     problem: &Problem,
 ) -> Response {
     let login = start.select(&["challenge", "port"], &[]);
-    page(request, problem.status, context! { then, login, problem => Value::from_serialize(&problem.body) })
+    page(request, problem.status, context! { then, login, problem => Serde(&problem.body) })
 }
 
 fn page(request: &PageRequest, status: StatusCode, data: Value) -> Response {

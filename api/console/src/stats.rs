@@ -3,6 +3,7 @@
 use axum::http::StatusCode;
 use hub_types::access::AccessMode;
 use hub_types::time::Timestamp;
+use minijinja::value::Serde;
 use minijinja::{Value, context};
 use serde::{Deserialize, Serialize};
 
@@ -94,7 +95,7 @@ pub(crate) async fn load(request: &PageRequest, service: Option<&str>) -> Result
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "A chart cannot be drawn", &error.to_string())
     })?;
     Ok(
-        context! { range, unit, charts, map => map::layout(&stats.flows, &stats.services), ..Value::from_serialize(response.body) },
+        context! { range, unit, charts, map => Serde(map::layout(&stats.flows, &stats.services)), ..Value::from(Serde(response.body)) },
     )
 }
 
@@ -157,7 +158,7 @@ impl Stats {
 
         let legend = |line: &Line| {
             let last = line.points.iter().rev().find_map(|(_, value)| *value).map(figure);
-            context! { label => line.label, tone => line.tone, last, peak => figure(line.peak()) }
+            context! { label => line.label, tone => Serde(line.tone), last, peak => figure(line.peak()) }
         };
         let draw = |(title, unit, lines): (&str, &str, Vec<Line>)| {
             let svg = line_chart(axis, &lines)?;

@@ -1,6 +1,7 @@
 //! The templates and their functions. Every value is escaped.
 
 use hub_types::access::MANAGER_PREFIX;
+use minijinja::syntax::SyntaxConfig;
 use minijinja::{Environment, Error, ErrorKind, State, UndefinedBehavior, Value};
 
 use crate::{chart, commands, filters, permissions, random};
@@ -46,8 +47,9 @@ pub(crate) fn load() -> Environment<'static> {
     let mut templates = Environment::new();
     // The API leaves out what does not apply.
     templates.set_undefined_behavior(UndefinedBehavior::Chainable);
-    templates.set_trim_blocks(true);
-    templates.set_lstrip_blocks(true);
+    #[expect(clippy::expect_used, reason = "only custom delimiters can be invalid")]
+    let syntax = SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).build().expect("valid syntax");
+    templates.set_syntax(syntax);
     templates.add_filter("time", |value: Value| filters::time(&value));
     templates.add_filter("ago", |value: Value| filters::ago(&value));
     templates.add_filter("next_try", |value: Value| filters::next_try(&value));

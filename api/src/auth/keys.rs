@@ -110,7 +110,8 @@ impl KeySet {
             return Err(KeyError::ShortSecret(secret.len()));
         }
 
-        let key = VerificationKey::new(None, Algorithm::HS256, DecodingKey::from_secret(secret));
+        let decoding = DecodingKey::from_secret(secret).map_err(|_| KeyError::ShortSecret(secret.len()))?;
+        let key = VerificationKey::new(None, Algorithm::HS256, decoding);
         self.keys.push(VerificationKey { is_other_secret, ..key });
         Ok(self)
     }

@@ -178,15 +178,15 @@ impl SessionKeys {
 
     fn sign(&self, kid: &str, claims: &impl Serialize) -> Option<String> {
         let header = Header { kid: Some(kid.to_owned()), ..Header::new(Algorithm::HS256) };
-        let signed =
-            jsonwebtoken::encode(&header, claims, &EncodingKey::from_secret(self.0.first()?.as_ref()));
+        let signed = EncodingKey::from_secret(self.0.first()?.as_ref())
+            .and_then(|key| jsonwebtoken::encode(&header, claims, &key));
         signed.inspect_err(|error| tracing::error!(%error, "cannot sign a session")).ok()
     }
 
     fn decode<T: DeserializeOwned>(&self, token: &str) -> Option<T> {
         self.0.iter().find_map(|key| {
-            let key = VerificationKey::new(None, Algorithm::HS256, DecodingKey::from_secret(key.as_ref()));
-            key.decode(token).ok()
+            let decoding = DecodingKey::from_secret(key.as_ref()).ok()?;
+            VerificationKey::new(None, Algorithm::HS256, decoding).decode(token).ok()
         })
     }
 

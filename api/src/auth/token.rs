@@ -54,5 +54,5 @@ pub fn issue(secret: &[u8], grant: &Grant<'_>) -> Result<String, jsonwebtoken::e
         aud: grant.audience,
         iss: grant.issuer,
     };
-    jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &EncodingKey::from_secret(secret))
+    jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &EncodingKey::from_secret(secret)?)
 }

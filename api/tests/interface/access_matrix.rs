@@ -253,7 +253,8 @@ impl World {
     async fn manage(&self, patterns: &[&str], line: &str, body: &str) -> TestResponse {
         let claims = json!({"sub": format!("manager of {patterns:?}"), "exp": NOW_MS, "manages": patterns});
         let token =
-            jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET)).unwrap();
+            jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET).unwrap())
+                .unwrap();
         self.harness.call(self.call(line, body).token(&token)).await
     }
 

@@ -22,7 +22,7 @@ fn shop() -> String {
 
 fn manager_of(service: &str) -> String {
     let claims = json!({"sub": "ada", "exp": NOW_MS, "manages": [service]});
-    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET)).unwrap()
+    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET).unwrap()).unwrap()
 }
 
 /// `printer` pays and `stock` ships.

@@ -91,7 +91,7 @@ impl Claims {
 
         let claims = ClaimsWithId { claims: self, jti: source::request_key()? };
         let token =
-            jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &EncodingKey::from_secret(key))?;
+            jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &EncodingKey::from_secret(key)?)?;
         Ok(SecretString::from(token))
     }
 }
@@ -110,7 +110,7 @@ mod tests {
         let token = Claims::new(&service, &scopes, Duration::from_secs(60)).sign(&key.into()).unwrap();
         let read = jsonwebtoken::decode::<serde_json::Value>(
             token.expose_secret(),
-            &DecodingKey::from_secret(key.as_bytes()),
+            &DecodingKey::from_secret(key.as_bytes()).unwrap(),
             &Validation::new(Algorithm::HS256),
         )
         .unwrap();

@@ -24,7 +24,7 @@ impl Proxies {
             .http(http.unwrap_or_default())
             .https(https.unwrap_or_default())
             .no(bypassed.collect::<Vec<_>>().join(","));
-        Self(Some(Arc::new(matcher.build())))
+        Self(Some(Arc::new(matcher.build_lossy())))
     }
 
     /// Checks the URL of a proxy.
@@ -32,7 +32,7 @@ impl Proxies {
     /// # Errors
     /// Says what it must be, without its password.
     pub fn check_url(url: &str) -> Result<(), &'static str> {
-        let proxy = Matcher::builder().all(url).build().intercept(&Uri::from_static("http://target"));
+        let proxy = Matcher::builder().all(url).build_lossy().intercept(&Uri::from_static("http://target"));
         let is_usable = proxy.as_ref().map(Intercept::uri).is_some_and(|uri| {
             let host = uri.host().unwrap_or_default();
             let address = uri.port_u16().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));

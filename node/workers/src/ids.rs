@@ -5,7 +5,7 @@ use hub_core::port::IdSource;
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use uuid::{Builder, Uuid};
 
 /// Bits of a UUIDv7 after its time, version and variant.

@@ -133,7 +133,7 @@ impl SpanQueue {
     /// Never blocks. The processor does not report the spans that it drops, so the limit is enforced here.
     pub(crate) fn push(&self, span: SpanData) {
         let reserve = |queued| (queued < MAX_QUEUE_SIZE).then_some(queued + 1);
-        if self.shared.queued.fetch_update(Ordering::AcqRel, Ordering::Acquire, reserve).is_ok() {
+        if self.shared.queued.try_update(Ordering::AcqRel, Ordering::Acquire, reserve).is_ok() {
             self.processor.on_end(span);
         } else {
             self.shared.dropped.inc();

@@ -1,5 +1,6 @@
 //! Who did what, when and why.
 
+use minijinja::value::Serde;
 use minijinja::{Value, context};
 use serde_json::Value as Json;
 
@@ -15,9 +16,9 @@ pub(crate) const FILTER: [&str; 3] = ["actor", "action", "target"];
 pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
     let (page, response) =
         listed(&request, ("audit.html", "Audit log"), "/api/v1/audit", &FILTER, &[]).await?;
-    let items = Value::from_serialize(without_superseded_requests(
+    let items = Value::from(Serde(without_superseded_requests(
         response["items"].as_array().map_or(&[], Vec::as_slice),
-    ));
+    )));
     Ok(Page { data: context! { items, ..page.data }, ..page })
 }
 

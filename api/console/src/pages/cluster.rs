@@ -2,6 +2,7 @@
 
 use futures::future::{try_join, try_join_all};
 use hub_types::command;
+use minijinja::value::Serde;
 use minijinja::{Value, context};
 
 use crate::api::Problem;
@@ -19,13 +20,13 @@ pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
     let nodes: Vec<Value> = nodes
         .iter()
         .zip(stops)
-        .map(|(node, stop)| context! { stop => Value::from_serialize(stop), ..Value::from_serialize(node) })
+        .map(|(node, stop)| context! { stop => Serde(stop), ..Value::from(Serde(node)) })
         .collect();
-    let reports = Value::from_serialize(&stats["coverage"]["nodes"]);
+    let reports = Value::from(Serde(&stats["coverage"]["nodes"]));
     Ok(Page {
         template: "cluster.html",
         title: "Cluster".to_owned(),
-        data: context! { nodes, reports, cluster => Value::from_serialize(&cluster) },
+        data: context! { nodes, reports, cluster => Serde(&cluster) },
         api_path: "/api/v1/cluster".to_owned(),
         command: command::cluster_status(),
     })

@@ -6,7 +6,8 @@ use hub_types::command;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
-use minijinja::{Value, context};
+use minijinja::context;
+use minijinja::value::Serde;
 use serde_json::{Map, Value as Json, json};
 
 use super::{Translated, list as listed};
@@ -78,8 +79,8 @@ pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
 
     let [died_after, died_before] = times.map(|time| time.value);
     let data = context! {
-        groups => Value::from_serialize(groups),
-        jobs => Value::from_serialize(jobs),
+        groups => Serde(groups),
+        jobs => Serde(jobs),
         died_after,
         died_before,
         ..page.data
@@ -111,8 +112,8 @@ pub(crate) async fn preview(request: PageRequest) -> Result<Page, Problem> {
     filter.insert("died_before".to_owned(), preview["cutoff"].clone());
     let data = context! {
         action,
-        filter => Value::from_serialize(filter),
-        preview => Value::from_serialize(preview),
+        filter => Serde(filter),
+        preview => Serde(preview),
         selection => query.select(&JOB_FILTER, &[]),
     };
     Ok(Page::plain("dead_letters_preview.html", title, data))

@@ -5,7 +5,8 @@ use futures::try_join;
 use hub_types::command;
 use hub_types::message::{AttemptView, MessageView};
 use jiff::{SignedDuration, Timestamp};
-use minijinja::{Value, context};
+use minijinja::context;
+use minijinja::value::Serde;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 
@@ -90,13 +91,13 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
         template: "message.html",
         title: format!("Message {id}"),
         data: context! {
-            message => Value::from_serialize(&response.body),
-            attempt_runs => attempt_runs(message.attempts.as_deref().unwrap_or_default()),
-            advice => advise(&message),
-            correction,
-            audit => Value::from_serialize(&audit["items"]),
-            service => Value::from_serialize(service),
-            breaker => Value::from_serialize(breaker),
+            message => Serde(&response.body),
+            attempt_runs => Serde(attempt_runs(message.attempts.as_deref().unwrap_or_default())),
+            advice => Serde(advise(&message)),
+            correction => Serde(correction),
+            audit => Serde(&audit["items"]),
+            service => Serde(service),
+            breaker => Serde(breaker),
         },
         command: command::messages_get(message.id),
         api_path,

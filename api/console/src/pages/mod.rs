@@ -17,6 +17,7 @@ pub(crate) mod topics;
 pub(crate) mod transactions;
 
 use jiff::{SignedDuration, Timestamp};
+use minijinja::value::Serde;
 use minijinja::{Value, context};
 
 use crate::api::Problem;
@@ -75,13 +76,12 @@ async fn list(
     let response = request.get(&api_path).await?;
 
     let own = own_names(names, translated);
-    let asked: std::collections::BTreeMap<&str, &str> = query.iter().collect();
     let data = context! {
-        items => Value::from_serialize(&response["items"]),
+        items => Serde(&response["items"]),
         next => next_page_query(query, &own, &response),
         searched_to => response["searched_to"].as_str(),
         live => is_live(began),
-        asked,
+        asked => Value::from_pairs(query.iter()),
         filtered => own.iter().any(|name| query.get(name).is_some()),
         selection => query.select(&own, &[]),
     };

@@ -2,7 +2,8 @@
 
 use futures::try_join;
 use hub_types::command;
-use minijinja::{Value, context};
+use minijinja::context;
+use minijinja::value::Serde;
 
 use crate::api::Problem;
 use crate::page::Page;
@@ -19,7 +20,7 @@ pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
     Ok(Page {
         template: "overview.html",
         title: "Overview".to_owned(),
-        data: context! { stats, overview => Value::from_serialize(overview), cluster => Value::from_serialize(cluster) },
+        data: context! { stats, overview => Serde(overview), cluster => Serde(cluster) },
         api_path: "/api/v1/overview".to_owned(),
         command: command::overview(),
     })

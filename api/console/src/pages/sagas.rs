@@ -2,7 +2,8 @@
 
 use hub_types::command;
 use jiff::Timestamp;
-use minijinja::{Value, context};
+use minijinja::context;
+use minijinja::value::Serde;
 use serde::Serialize;
 
 use super::list as listed;
@@ -72,8 +73,8 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
         template: "saga.html",
         title: format!("Saga {id}"),
         data: context! {
-            saga => Value::from_serialize(&saga),
-            timeline => Value::from_serialize(timeline(&saga)),
+            saga => Serde(&saga),
+            timeline => Serde(timeline(&saga)),
         },
         command: command::sagas_get(id),
         api_path,

@@ -1,7 +1,8 @@
 //! The schedules.
 
 use hub_types::command;
-use minijinja::{Value, context};
+use minijinja::context;
+use minijinja::value::Serde;
 
 use super::list as listed;
 use super::messages::path_segment;
@@ -23,7 +24,7 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
     Ok(Page {
         template: "schedule.html",
         title: format!("Schedule {name}"),
-        data: context! { schedule => Value::from_serialize(schedule) },
+        data: context! { schedule => Serde(schedule) },
         command: command::schedules_get(name),
         api_path,
     })

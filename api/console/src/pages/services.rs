@@ -7,6 +7,7 @@ use hub_types::id::ServiceName;
 use hub_types::message::MessageView;
 use hub_types::raw_json::pretty;
 use hub_types::service_settings::{Setting, SettingsPatch};
+use minijinja::value::Serde;
 use minijinja::{Value, context};
 use serde_json::Value as Json;
 
@@ -32,8 +33,7 @@ pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
     let items = response["items"].as_array().into_iter().flatten();
     let unit = rate_unit(items.filter_map(|item| item["traffic"]["rate"].as_f64()));
 
-    let data =
-        context! { unsorted, unit, coverage => Value::from_serialize(&response["coverage"]), ..page.data };
+    let data = context! { unsorted, unit, coverage => Serde(&response["coverage"]), ..page.data };
     Ok(Page { data, command: command::services_list(query.text("status"), query.text("tag")), ..page })
 }
 
@@ -94,23 +94,23 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
         template: "service.html",
         title: name.clone(),
         data: context! {
-            service => Value::from_serialize(&service),
+            service => Serde(&service),
             hidden,
-            topic => Value::from_serialize(topic),
-            health => Value::from_serialize(health),
-            backlog => Value::from_serialize(backlog),
-            breaker => Value::from_serialize(breaker),
-            changes => Value::from_serialize(changes(&events)),
-            groups => Value::from_serialize(groups),
-            recent => Value::from_serialize(recent),
+            topic => Serde(topic),
+            health => Serde(health),
+            backlog => Serde(backlog),
+            breaker => Serde(breaker),
+            changes => Serde(changes(&events)),
+            groups => Serde(groups),
+            recent => Serde(recent),
             settings,
             owned_settings => owned_settings(&service),
             stats,
-            keys => Value::from_serialize(keys),
-            largest_flows => Value::from_serialize(flows),
+            keys => Serde(keys),
+            largest_flows => Serde(flows),
             lags,
-            rule => Value::from_serialize(rule),
-            advice => failed.as_ref().and_then(advise),
+            rule => Serde(rule),
+            advice => Serde(failed.as_ref().and_then(advise)),
             failed => failed.map(|message| message.id.to_string()),
             name,
             part,

@@ -3,7 +3,8 @@
 
 use hub_types::command;
 use jiff::Timestamp;
-use minijinja::{Value, context};
+use minijinja::context;
+use minijinja::value::Serde;
 
 use super::{is_live, sagas};
 use crate::api::Problem;
@@ -30,8 +31,8 @@ pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
         title: format!("Timeline of {correlation_id}"),
         data: context! {
             correlation_id,
-            timeline => Value::from_serialize(timeline),
-            keyed_sagas => Value::from_serialize(keyed_sagas),
+            timeline => Serde(timeline),
+            keyed_sagas => Serde(keyed_sagas),
             live => is_live(began),
         },
         command: command::render("timeline {}", &[correlation_id.to_owned()]),

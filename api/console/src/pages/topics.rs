@@ -1,6 +1,7 @@
 //! The topics. A single topic has the page of a service.
 
 use hub_types::command;
+use minijinja::value::Serde;
 use minijinja::{Value, context};
 
 use super::list as listed;
@@ -21,7 +22,7 @@ pub(super) async fn lags(request: &PageRequest) -> Result<Value, Problem> {
     let items = page["items"].as_array().map_or(&[][..], Vec::as_slice);
     let lagging = items.iter().filter(|service| service["backlog"].as_u64() > Some(0));
     let by_name =
-        Value::from_iter(lagging.map(|service| (service["name"].as_str(), Value::from_serialize(service))));
+        Value::from_pairs(lagging.map(|service| (service["name"].as_str(), Value::from(Serde(service)))));
     let is_complete = items
         .last()
         .and_then(|last| last["backlog"].as_u64())

@@ -1,7 +1,8 @@
 //! The transactions.
 
 use hub_types::command;
-use minijinja::{Value, context};
+use minijinja::context;
+use minijinja::value::Serde;
 use serde_json::Value as Json;
 
 use super::list as listed;
@@ -19,7 +20,7 @@ pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
     let pause = &response["pause"];
     let cluster = if pause.is_null() { Json::Null } else { request.get_optional("/api/v1/cluster").await? };
     let data = context! {
-        pause => Value::from_serialize(pause),
+        pause => Serde(pause),
         restored => !cluster["standstill"].is_null(),
         ..page.data
     };
@@ -38,7 +39,7 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
     Ok(Page {
         template: "transaction.html",
         title: format!("Transaction {id}"),
-        data: context! { transaction => Value::from_serialize(transaction) },
+        data: context! { transaction => Serde(transaction) },
         command: command::transactions_show(id),
         api_path,
     })

@@ -9,7 +9,7 @@ use hub_chaos_tests::servers::{Backends, ServerSet};
 use hub_chaos_tests::{scenario, wait};
 use hyper::Method;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::api::{Api, message_path};

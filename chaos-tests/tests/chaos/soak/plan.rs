@@ -11,7 +11,7 @@ use std::time::Duration;
 use hub_chaos_tests::history::FaultKind::{self, *};
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The least time for an episode and the calm after it, if the run has more than one round.
 const EPISODE: Duration = Duration::from_secs(20);

@@ -1,7 +1,7 @@
 //! The content of the messages that the clients send.
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// Text that needs no escapes in JSON, and that the hub stores at its full size. A repeated letter would
 /// measure nothing.

@@ -131,7 +131,7 @@ fn guess_separator(line: &[u8]) -> Result<u8, &'static str> {
         _ if line.contains(&0) => Err(NOT_UTF8),
         _ => {
             let count = |separator: &u8| line.iter().filter(|byte| *byte == separator).count();
-            Ok([b'\t', b';', b','].into_iter().max_by_key(count).unwrap_or(b','))
+            Ok(b"\t;,".iter().copied().max_by_key(count).unwrap_or(b','))
         }
     }
 }

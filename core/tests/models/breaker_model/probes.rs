@@ -189,10 +189,10 @@ impl Model for Probes {
         }
         steps.push(Step::Elect(1 - world.leader));
         let room = world.entries < MAX_ENTRIES;
-        for at in 0..world.flight.len() {
+        for (at, (_, is_repeat)) in world.flight.iter().enumerate() {
             if room {
                 steps.push(Step::Commit(at));
-                if !world.flight[at].1 {
+                if !is_repeat {
                     steps.push(Step::CommitAndRepeat(at));
                 }
             }

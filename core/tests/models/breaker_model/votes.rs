@@ -163,8 +163,8 @@ impl Model for Votes {
             }
         }
         let room = world.log.len() < MAX_ENTRIES;
-        for at in 0..world.flight.len() {
-            if !is_objection(&world.flight[at]) {
+        for (at, proposal) in world.flight.iter().enumerate() {
+            if !is_objection(proposal) {
                 steps.push(Step::Lose(at));
             }
             if room {

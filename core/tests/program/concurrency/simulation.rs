@@ -7,7 +7,7 @@ use std::time::Duration;
 use hub_core::concurrency::{Bottleneck, Bounds, Limiter, LoadSignal, Ticket};
 use hub_core::time::Timestamp;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 pub(super) const MS: u64 = 1_000;
 pub(super) const SECOND: u64 = 1_000 * MS;

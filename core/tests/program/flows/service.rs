@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hub_core::delivery::{TargetResponse, TransportError};
 use hub_core::time::Timestamp;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 pub(super) const WORKERS: usize = 32;

@@ -16,7 +16,7 @@ use hub_core::fairness::{
 use hub_core::id::{InstanceId, MessageId, NodeId, ServiceName};
 use hub_core::time::Timestamp;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use uuid::Uuid;
 
 use super::service::{Handler, Service, TIMEOUT};

@@ -125,7 +125,7 @@ proptest! {
             let verdict = decide(&request, &mut own, now);
             for (at, meter) in order.iter().zip(own) { meters[*at] = meter; }
             prop_assert_eq!(verdict.caller.map(|one| one.outcome), caller);
-            prop_assert_eq!(verdict.targets.iter().map(|one| one.outcome).collect::<Vec<_>>(), targets.clone());
+            prop_assert_eq!(verdict.targets.iter().map(|one| one.outcome).collect::<Vec<_>>(), &targets[..]);
             let mut paid = 0;
             for (at, fate) in asked.iter().zip(&targets) {
                 if *fate == LimitOutcome::Granted {

@@ -53,7 +53,7 @@ impl Replicator<Command, Reply> for Control {
     ) -> Result<Committed<Reply>, ProposeError> {
         self.proposals.fetch_add(1, Ordering::SeqCst);
         let take = |left: &AtomicU32| {
-            left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok()
+            left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok()
         };
         if take(&self.fail) {
             return Err(ProposeError::NoLeader);
