@@ -1,6 +1,5 @@
 //! Streams of events: who asks for one, and what makes a browser ask again.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::http::header::{ACCEPT, CACHE_CONTROL};
@@ -28,7 +27,7 @@ pub(crate) fn is_stream_request(method: &Method, uri: &Uri, headers: &HeaderMap)
 /// An empty stream that asks to come back. Browsers do that; after an error such as 503 they never try again.
 pub(crate) fn retry_later_stream() -> Response {
     let pause = Event::default().retry(RECONNECT_DELAY);
-    let mut response = Sse::new(futures::stream::iter([Ok::<_, Infallible>(pause)])).into_response();
+    let mut response = Sse::new(futures::stream::iter([Ok::<_, !>(pause)])).into_response();
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }

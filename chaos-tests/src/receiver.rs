@@ -1,7 +1,6 @@
 //! A service that receives messages: it records every arrival, answers slowly, and can be made to fail.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -309,7 +308,7 @@ impl Drop for InFlightGuard {
     }
 }
 
-async fn handle(request: Request<Incoming>, state: Arc<State>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn handle(request: Request<Incoming>, state: Arc<State>) -> Result<Response<Full<Bytes>>, !> {
     let header =
         |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     let attempt = header("hub-attempt").and_then(|number| number.parse().ok()).unwrap_or_default();

@@ -1,6 +1,5 @@
 //! SIGHUP: a running node reloads its settings, and logs the result.
 
-use std::convert::Infallible;
 use std::io;
 
 use hub_core::error::chain;
@@ -28,10 +27,10 @@ impl Reloader {
     }
 
     /// Updates `settings` at each signal.
-    pub(crate) async fn run(&mut self, settings: &Settings) -> Infallible {
+    pub(crate) async fn run(&mut self, settings: &Settings) -> ! {
         loop {
             if self.hangup.recv().await.is_none() {
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
             let inputs = self.inputs.clone();
             // A disk that hangs must not delay a signal that ends the node.

@@ -1,6 +1,5 @@
 //! Tells a handler that waits when its client has closed the sending side of the connection.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -47,10 +46,10 @@ impl HalfClose {
 }
 
 impl<S: Sync> FromRequestParts<S> for HalfClose {
-    type Rejection = Infallible;
+    type Rejection = !;
 
     /// A request from within the process has no connection, so its input never ends.
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, !> {
         let half_close: Self = parts.extensions.remove().unwrap_or_default();
         half_close.0.has_waiter.store(true, Ordering::Relaxed);
         Ok(half_close)

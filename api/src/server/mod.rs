@@ -6,7 +6,6 @@ mod io;
 mod options;
 mod raw;
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -237,7 +236,7 @@ impl Server {
         request: Request<Incoming>,
         activity: Arc<Activity>,
         guard: RequestGuard,
-    ) -> Result<Response<Body>, Infallible> {
+    ) -> Result<Response<Body>, !> {
         let unread = UnreadBody::default();
         let expects_continue = request.headers().contains_key(EXPECT);
         let request = request

@@ -1,7 +1,6 @@
 //! Waiting for a part of the control state to change: by long poll, or as a stream of events. Nothing here
 //! polls.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -192,7 +191,7 @@ fn stream<W: WatchSource>(watcher: Watcher<W>, until: Instant) -> Response {
         // The layer that gives answers true dates ends before the first event is written.
         let event = with_dates(watcher.hub.clock.moment(), || watcher.source.event(&waited.state));
         let event = event.map_err(|error| tracing::error!(%error, "an event cannot be written")).ok()?;
-        Some((Ok::<_, Infallible>(event.id(id)), watcher))
+        Some((Ok::<_, !>(event.id(id)), watcher))
     });
     let mut response =
         Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE_INTERVAL)).into_response();

@@ -285,7 +285,6 @@ fn is_retryable(error: &client::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
 
     use bytes::Bytes;
     use http_body_util::{BodyExt as _, Full};
@@ -299,7 +298,7 @@ mod tests {
     use super::*;
 
     /// Refuses a message, and asks for this much patience.
-    async fn refuse(request: Request<Incoming>, wait_ms: u64) -> Result<Response<Full<Bytes>>, Infallible> {
+    async fn refuse(request: Request<Incoming>, wait_ms: u64) -> Result<Response<Full<Bytes>>, !> {
         drop(request.into_body().collect().await);
         let body = format!(r#"{{"title":"Too many messages","code":"HUB-1210","retry_after_ms":{wait_ms}}}"#);
         let mut response = Response::new(Full::new(Bytes::from(body)));

@@ -3,7 +3,6 @@
 //! hands out one message of an ordering key at a time.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::channel::mpsc::{self, UnboundedSender};
@@ -254,7 +253,7 @@ impl<'a> Outbound<'a> {
     }
 
     /// Runs while the confirms are awaited.
-    async fn keep_leases(&self, messages: &[&ReceivedMessage<'_>]) -> Infallible {
+    async fn keep_leases(&self, messages: &[&ReceivedMessage<'_>]) -> ! {
         loop {
             sleep(EXTEND_INTERVAL).await;
             self.is_late.set(true);

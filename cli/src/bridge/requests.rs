@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::future::pending;
 
 use futures::channel::oneshot;
@@ -71,7 +70,7 @@ impl<'a> OutboundRequests<'a> {
     }
 
     /// Passes each reply to its request. When the channel closes, no open request can get its reply.
-    pub(super) async fn dispatch(&self, mut replies: impl Stream<Item = Delivery> + Unpin) -> Infallible {
+    pub(super) async fn dispatch(&self, mut replies: impl Stream<Item = Delivery> + Unpin) -> ! {
         while let Some(delivery) = replies.next().await {
             let message = delivery.message();
             let Some(id) = message.correlation_id else {

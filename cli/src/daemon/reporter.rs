@@ -1,6 +1,5 @@
 //! Tells the hub how a relay or a bridge is, so that it can show one that is stuck or gone.
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -89,7 +88,7 @@ impl Reporter {
         self.is_token_refused.swap(false, Ordering::Relaxed)
     }
 
-    pub(crate) async fn run(&self) -> Infallible {
+    pub(crate) async fn run(&self) -> ! {
         let mut failures = 0;
         loop {
             match self.send(false).await {

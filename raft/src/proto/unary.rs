@@ -130,7 +130,7 @@ macro_rules! unary_service {
 
         impl<S: $service> tower::Service<tonic::codegen::http::Request<tonic::body::Body>> for $server<S> {
             type Response = tonic::codegen::http::Response<tonic::body::Body>;
-            type Error = std::convert::Infallible;
+            type Error = !;
             type Future = futures::future::BoxFuture<'static, Result<Self::Response, Self::Error>>;
 
             fn poll_ready(&mut self, _: &mut std::task::Context<'_>) -> std::task::Poll<Result<(), Self::Error>> {

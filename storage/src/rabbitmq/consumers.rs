@@ -87,10 +87,7 @@ impl Consumers {
         }
     }
 
-    async fn run_session(
-        &mut self,
-        session: &mut ConsumerSession,
-    ) -> Result<std::convert::Infallible, Error> {
+    async fn run_session(&mut self, session: &mut ConsumerSession) -> Result<!, Error> {
         let shared = Arc::clone(&self.shared);
         let mut events = pin!(session.connection.events_listener());
         let mut cleanup = tokio::time::interval(CLEANUP_INTERVAL);

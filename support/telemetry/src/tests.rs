@@ -1,7 +1,6 @@
 //! Settings as operators write them, contexts that are passed on, and collectors that work, fail or do not
 //! answer.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -247,7 +246,7 @@ async fn respond_with(listener: TcpListener, statuses: [u16; 3]) {
         let service = service_fn(|request: Request<Incoming>| async move {
             assert!(!request.into_body().collect().await.unwrap().to_bytes().is_empty());
             let response = Response::builder().status(status).body(Full::<Bytes>::default());
-            Ok::<_, Infallible>(response.unwrap())
+            Ok::<_, !>(response.unwrap())
         });
         http1::Builder::new()
             .keep_alive(false)
@@ -309,7 +308,7 @@ async fn spans_that_wait_are_sent_at_shutdown_and_rejected_ones_count_as_dropped
         request.into_body().collect().await.unwrap();
         let partial = ExportTracePartialSuccess { rejected_spans: 1, ..Default::default() };
         let reply = ExportTraceServiceResponse { partial_success: Some(partial) };
-        Ok::<_, Infallible>(Response::new(Full::<Bytes>::from(reply.encode_to_vec())))
+        Ok::<_, !>(Response::new(Full::<Bytes>::from(reply.encode_to_vec())))
     });
     let collector = async {
         let (stream, _) = listener.accept().await.unwrap();

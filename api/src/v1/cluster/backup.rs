@@ -1,6 +1,5 @@
 //! Downloading a backup.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,7 +66,7 @@ pub(super) async fn save(
     let backup = change.audited(&hub, "cluster.backup", hub.cluster.node_id(), work).await?;
     change.log_change();
     let pieces = stream::unfold(backup, |mut backup| async move {
-        backup.next().await.map(|piece| (Ok::<_, Infallible>(piece), backup))
+        backup.next().await.map(|piece| (Ok::<_, !>(piece), backup))
     });
     let headers = [
         (CONTENT_TYPE, HeaderValue::from_static("application/octet-stream")),

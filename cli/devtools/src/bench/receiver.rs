@@ -1,7 +1,6 @@
 //! A service that accepts every delivery and records it in the ledger. As a transaction participant it does
 //! no work, and answers at once.
 
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -164,7 +163,7 @@ async fn accept(listener: TcpListener, state: Arc<ReceiverState>) {
 async fn handle_request(
     request: Request<Incoming>,
     state: Arc<ReceiverState>,
-) -> Result<Response<Full<Bytes>>, Infallible> {
+) -> Result<Response<Full<Bytes>>, !> {
     if request.headers().contains_key(TRANSACTION_HEADER) {
         return Ok(empty_response(handle_transaction_call(request, &state.branches).await));
     }
