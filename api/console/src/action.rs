@@ -83,7 +83,8 @@ pub(crate) fn redirect_target(then: Option<&str>) -> &str {
     let own = |then: &&str| {
         then.strip_prefix(HOME).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
     };
-    then.filter(own).filter(|then| !then.contains(char::is_control)).unwrap_or(HOME)
+    let fits_header = |then: &&str| then.is_ascii() && !then.contains(char::is_control);
+    then.filter(own).filter(fits_header).unwrap_or(HOME)
 }
 
 async fn call_api(request: &PageRequest, form: &Params) -> Result<serde_json::Value, Problem> {
@@ -185,9 +186,13 @@ mod tests {
 
     #[test]
     fn only_pages_of_the_console_come_next() {
-        for (then, next) in
-            [("/ui/messages?a=b", "/ui/messages?a=b"), ("//other", "/ui"), ("/uix", "/ui"), ("/ui", "/ui")]
-        {
+        for (then, next) in [
+            ("/ui/messages?a=b", "/ui/messages?a=b"),
+            ("//other", "/ui"),
+            ("/uix", "/ui"),
+            ("/ui", "/ui"),
+            ("/ui/ä", "/ui"),
+        ] {
             assert_eq!(redirect_target(Some(then)), next);
         }
         assert_eq!(redirect_target(None), "/ui");

@@ -421,14 +421,15 @@ impl Client {
         if call.body.is_some() {
             request = request.header(CONTENT_TYPE, "application/json");
         }
+        // The user's own text goes as bytes: as a string, a header may only be ASCII.
         if !key.is_empty() {
-            request = request.header("idempotency-key", key);
+            request = request.header("idempotency-key", key.as_bytes());
         }
         if let Some(revision) = &call.if_match {
             request = request.header(IF_MATCH, revision);
         }
         if let Some(reason) = &call.reason {
-            request = request.header("hub-reason", reason);
+            request = request.header("hub-reason", reason.as_bytes());
         }
         request
             .body(Full::new(call.body.clone().unwrap_or_default()))
@@ -465,6 +466,17 @@ mod tests {
             });
         }
         client(urls).unwrap().send(Call::post("/api/v1/x")).await.unwrap_err()
+    }
+
+    #[tokio::test]
+    async fn a_reason_and_a_key_need_not_be_ascii() {
+        let url: Url = "http://127.0.0.1:1".parse().unwrap();
+        let call = Call::post("/api/v1/x").reason(Some("zurück".to_owned()));
+
+        let request = client(vec![url.clone()]).unwrap().request(&call, &url, "größe-7").await.unwrap();
+
+        assert_eq!(request.headers()["hub-reason"].as_bytes(), "zurück".as_bytes());
+        assert_eq!(request.headers()["idempotency-key"].as_bytes(), "größe-7".as_bytes());
     }
 
     const LIMITED: &str = "HTTP/1.1 429 Too Many Requests\r\ncontent-length: 0\r\n\r\n";

@@ -71,7 +71,7 @@ pub async fn read_token_file(path: &Path) -> Result<SecretString, Error> {
 }
 
 fn bearer_header(token: &str) -> Result<HeaderValue, Error> {
-    let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
+    let mut value = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes())
         .map_err(|error| Error::Request { source: error.into() })?;
     value.set_sensitive(true);
     Ok(value)

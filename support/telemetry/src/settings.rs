@@ -232,8 +232,8 @@ fn parse_headers(text: Option<&str>) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
     for (name, value) in parse_pairs(text)? {
         let name = HeaderName::from_str(&name).map_err(|_| "has an invalid header name".to_owned())?;
-        let mut value =
-            HeaderValue::from_str(&value).map_err(|_| format!("has an invalid value for {name}"))?;
+        let mut value = HeaderValue::from_bytes(value.as_bytes())
+            .map_err(|_| format!("has an invalid value for {name}"))?;
         value.set_sensitive(true);
         headers.append(name, value);
     }
