@@ -127,7 +127,7 @@ fn parse_cron(expression: &str) -> Result<Cron, FieldError> {
     if expression.len() > MAX_CRON_BYTES {
         return Err(invalid(&format!("must be at most {MAX_CRON_BYTES} bytes")));
     }
-    let fields: Vec<&str> = expression.split_whitespace().collect();
+    let mut fields: Vec<&str> = expression.split_whitespace().collect();
     let rule = match fields.as_slice() {
         // A fixed hour that daylight saving skips or doubles fires once.
         [_, hour, _, _, _] if !hour.contains(['*', '/']) => FixedTimeRule::All,
@@ -146,6 +146,12 @@ fn parse_cron(expression: &str) -> Result<Cron, FieldError> {
     if fields.len() == CRON_FIELDS.len() {
         check_fields(&parser, &fields).map_err(|detail| invalid(&detail))?;
     }
+
+    let weekdays;
+    if let [_, _, _, _, field] = fields.as_mut_slice() {
+        weekdays = field.split(',').map(step_until_sunday).collect::<Vec<_>>().join(",");
+        *field = &weekdays;
+    }
     let cron = parser.parse(&fields.join(" ")).map_err(|error| invalid(&format!("is invalid: {error}")))?;
     // The calendar repeats, so the last years that the library searches stand for all. This keeps a refusal
     // quick.
@@ -153,6 +159,17 @@ fn parse_cron(expression: &str) -> Result<Cron, FieldError> {
     match cron.find_next_occurrence(&late_start, true) {
         Ok(_) => Ok(cron),
         Err(_) => Err(invalid("never fires: the calendar has no such day")),
+    }
+}
+
+/// Writes a day of week such as `1/2` as `1-7/2`. Stored schedules rely on the run on Sunday, but the parser
+/// ends such a step on Saturday.
+fn step_until_sunday(part: &str) -> String {
+    match part.split_once('/') {
+        Some((first, step)) if first.ends_with(char::is_alphanumeric) && !first.contains('-') => {
+            format!("{first}-7/{step}")
+        }
+        _ => part.to_owned(),
     }
 }
 
@@ -410,6 +427,8 @@ mod tests {
             ("0 0 LW * *", "2021-01-29T00:00"),
             ("0 0 * * MON#2", "2021-01-11T00:00"),
             ("0 0 13 * 2", "2021-01-05T00:00"),
+            ("0 0 * * 1/2", "2021-01-03T00:00"),
+            ("0 0 * * TUE,FRI/2", "2021-01-03T00:00"),
         ] {
             let timetable = cron(expression, "utc").timetable().unwrap();
             assert_eq!(
