@@ -15,11 +15,8 @@ impl Proxies {
     /// [`Self::check_url`].
     #[must_use]
     pub fn new(http: Option<&str>, https: Option<&str>, no_proxy: &[String]) -> Self {
-        let bypassed = no_proxy.iter().map(|entry| match entry.as_str() {
-            // The matcher applies its wildcard only to names.
-            "*" => "*,0.0.0.0/0,::/0",
-            entry => entry.strip_prefix("*.").unwrap_or(entry).trim_matches(['[', ']']),
-        });
+        let bypassed =
+            no_proxy.iter().map(|entry| entry.strip_prefix("*.").unwrap_or(entry).trim_matches(['[', ']']));
         let matcher = Matcher::builder()
             .http(http.unwrap_or_default())
             .https(https.unwrap_or_default())
