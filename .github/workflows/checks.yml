@@ -74,9 +74,7 @@ jobs:
           path: |
             ~/.cargo/registry/index
             ~/.cargo/registry/cache
-            target/debug/.fingerprint
             target/debug/build
-            target/debug/deps
           key: cargo-${{ matrix.cache || 'test' }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.cargo/config.toml') }}
       - if: matrix.needs-release
         uses: actions/cache@v4

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use anyhow::Context;
 
-/// The path of the binary: `MESSAGE_HUB_BIN`, or otherwise one that is built now, next to the test programs.
+/// The path of the binary: `MESSAGE_HUB_BIN`, or otherwise one that is built now.
 ///
 /// # Errors
 /// The build fails.
@@ -89,13 +89,18 @@ fn find(
     Ok(found.get_or_init(|| path).clone())
 }
 
-/// Builds the programs into the folder of the test programs, and returns that folder. With the examples of
-/// the whole workspace, the dependencies have the same features as in the tests, so none is compiled again.
-fn build() -> anyhow::Result<PathBuf> {
+/// `target/<profile>`, for the profile that the running test was built in.
+pub(crate) fn profile_folder() -> anyhow::Result<PathBuf> {
     let test = std::env::current_exe()?;
-    let profile =
-        test.parent().and_then(Path::parent).context("a test program lies in target/<profile>/deps")?;
-    let target = profile.parent().context("a test program lies in target/<profile>/deps")?;
+    let profile = test.ancestors().find(|folder| folder.ends_with("build")).and_then(Path::parent);
+    Ok(profile.context("a test program lies below target/<profile>/build")?.to_owned())
+}
+
+/// Builds the programs in the profile of the running test, and returns their folder. With the examples of the
+/// whole workspace, the dependencies have the same features as in the tests, so none is compiled again.
+fn build() -> anyhow::Result<PathBuf> {
+    let profile = profile_folder()?;
+    let target = profile.parent().context("a profile's folder lies in the target folder")?;
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.args(["build", "--workspace", "--bins", "--examples", "--target-dir"]).arg(target);
@@ -104,5 +109,17 @@ fn build() -> anyhow::Result<PathBuf> {
     }
     let output = command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).output()?;
     anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(profile.to_owned())
+    Ok(profile)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fails if a new Cargo puts test programs elsewhere.
+    #[test]
+    fn the_folder_of_the_build_profile_is_found() {
+        let folder = profile_folder().unwrap();
+        assert!(folder.join("incremental").is_dir(), "{} is not the folder of a profile", folder.display());
+    }
 }

@@ -4,8 +4,9 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
 use parking_lot::{Mutex, MutexGuard};
+
+use crate::program;
 
 /// How many warnings and errors of each log are shown when a test fails.
 const SHOWN_LINES: usize = 40;
@@ -55,7 +56,8 @@ impl TestDir {
     /// # Errors
     /// The file system refuses.
     pub fn new(name: &str, share: LockMode) -> anyhow::Result<Self> {
-        let base = base()?;
+        // In the target folder, never in a memory file system.
+        let base = program::profile_folder()?.join("chaos");
         fs::create_dir_all(&base)?;
         let machine = MachineLock::acquire(&base, share)?;
         let path = base.join(name);
@@ -83,14 +85,6 @@ impl Drop for TestDir {
         // here may hide it. The next run clears a folder that stays.
         let _ = if self.passed { fs::remove_dir_all(&self.path) } else { show_logs(&self.path) };
     }
-}
-
-/// Next to the test programs: in the target folder, never in a memory file system.
-fn base() -> anyhow::Result<PathBuf> {
-    let program = std::env::current_exe()?;
-    let profile =
-        program.parent().and_then(Path::parent).context("a test program lies in target/<profile>/deps")?;
-    Ok(profile.join("chaos"))
 }
 
 fn show_logs(dir: &Path) -> io::Result<()> {
