@@ -48,6 +48,7 @@ impl BatchRunner<'_> {
         let applied = if ids.is_empty() { Ok(()) } else { self.apply_action(&ids, &mut results).await };
         let error = match applied {
             Ok(()) => StoreError::Unknown("the store gave no result".into()),
+            Err(error @ StoreError::Unknown(_)) => error,
             Err(error) if ids.len() == 1 => error,
             // It may concern only one of the messages, so none counts as refused for good.
             Err(error) => StoreError::Unknown(error.to_string()),
