@@ -149,6 +149,12 @@ fn parse_cron(expression: &str) -> Result<Cron, FieldError> {
 
     let weekdays;
     if let [_, _, _, _, field] = fields.as_mut_slice() {
+        if let Some(part) = field.split(',').find(|part| is_last_of_several_days(part)) {
+            return Err(invalid(&format!(
+                "has {part:?} as the day of week, but L must follow a single day, as in FRIL. For the last weekday \
+                 of a month, write LW as the day of month"
+            )));
+        }
         weekdays = field.split(',').map(step_until_sunday).collect::<Vec<_>>().join(",");
         *field = &weekdays;
     }
@@ -160,6 +166,12 @@ fn parse_cron(expression: &str) -> Result<Cron, FieldError> {
         Ok(_) => Ok(cron),
         Err(_) => Err(invalid("never fires: the calendar has no such day")),
     }
+}
+
+/// Whether a day of week has a form such as `1-5L`. The parser reads that as five days of each month, and a
+/// leader of version 0.5 would never fire it.
+fn is_last_of_several_days(part: &str) -> bool {
+    part.ends_with(['L', 'l']) && !part.contains('#') && part.contains(['-', '/', '*'])
 }
 
 /// Writes a day of week such as `1/2` as `1-7/2`. Stored schedules rely on the run on Sunday, but the parser
@@ -426,6 +438,9 @@ mod tests {
             ("0 0 31W 2,3 *", "2021-03-31T00:00"),
             ("0 0 LW * *", "2021-01-29T00:00"),
             ("0 0 * * MON#2", "2021-01-11T00:00"),
+            ("0 0 * * fril", "2021-01-29T00:00"),
+            ("0 0 * * 1-5#L", "2021-01-25T00:00"),
+            ("0 0 * * 1-3,5L", "2021-01-04T00:00"),
             ("0 0 13 * 2", "2021-01-05T00:00"),
             ("0 0 * * 1/2", "2021-01-03T00:00"),
             ("0 0 * * TUE,FRI/2", "2021-01-03T00:00"),
@@ -464,6 +479,8 @@ mod tests {
             (cron("0 9 * * WED,FRI-MON", "UTC"), "/cron", "as in FRI-6,0-MON"),
             (cron("0 9 * NOV-FEB *", "UTC"), "/cron", "as in NOV-12,1-FEB"),
             (cron("0 25-2 * * *", "UTC"), "/cron", "in the place of the hour"),
+            (cron("0 9 * * MON-FRIL", "UTC"), "/cron", "write LW as the day of month"),
+            (cron("0 9 * * 6,1/2l", "UTC"), "/cron", r#""1/2l" as the day of week"#),
             (cron("*/90 * * * *", "UTC"), "/cron", "too large for the minute"),
             (cron("*/0 * * * ü", "UTC"), "/cron", "minute (0-59)"),
             (cron("@daily", "Europe/Bonn"), "/time_zone", "IANA"),
