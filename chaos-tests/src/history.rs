@@ -38,7 +38,7 @@ pub struct Record {
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Event {
-    /// The run began, and is to contain these faults. If it is `long`, its use of resources must level off.
+    /// The run began, and is to contain these faults. If it is `long`, it is checked for leaks.
     Began { seed: u64, nodes: usize, faults: Vec<FaultKind>, long: bool },
 
     /// A client is about to send a message.

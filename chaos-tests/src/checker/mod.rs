@@ -58,7 +58,7 @@ const CHECKS: [(&str, Check); 19] = [
     ("work goes on after the faults", progress::check),
     ("work goes on during a fault that spares a majority", availability::check),
     ("replicas are equal", replicas::check),
-    ("memory, open files and disk level off", resources::check),
+    ("no memory, disk space or open files leak", resources::check),
     ("all work and all faults took place", coverage::check),
 ];
 

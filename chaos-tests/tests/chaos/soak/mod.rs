@@ -34,8 +34,9 @@ use self::stage::{Stage, Vacuum};
 use self::world::World;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// In a shorter run, keys, logs and caches still fill up.
-const LEVELS_OFF_AFTER: Duration = Duration::from_secs(30 * 60);
+/// By then, a node has closed its idle connections: those of clients after 75 s, and its own after 60 s,
+/// which its pool checks every 60 s.
+const IDLE_PERIOD: Duration = Duration::from_secs(130);
 
 fn soak_on(store: Store, vacuum: Vacuum) -> anyhow::Result<()> {
     if let Some(path) = std::env::var_os("HUB_SOAK_HISTORY") {
@@ -71,7 +72,7 @@ async fn soak(dir: &TestDir, plan: &Plan, pace: Duration, vacuum: Vacuum) -> any
     let path = dir.path().with_extension("jsonl");
     let mut stage = Stage::start(dir, plan.store, vacuum).await?;
     let world = World::start(dir, &stage.cluster, Recorder::create(&path)?).await?;
-    let long = plan.duration >= LEVELS_OFF_AFTER;
+    let long = plan.is_long();
     world.record(Event::Began { seed: plan.seed, nodes: stage::NODES, faults: plan.kinds(), long });
 
     // The services and the samples go on until the run is over.
@@ -116,6 +117,12 @@ async fn run(stage: &mut Stage, world: &World, plan: &Plan, pace: Duration) -> a
     ending::await_retention(world, &oldest).await;
     replicas::await_more(stage, world, &comparisons).await;
     ending::record_branches(world, &stage.cluster.client).await?;
+
+    // The checker counts the files that are still open afterwards.
+    if plan.is_long() {
+        tokio::time::sleep(IDLE_PERIOD).await;
+    }
+
     stage.ensure_vacuum_was_held_back().await?;
     stage.ensure_no_panic()
 }

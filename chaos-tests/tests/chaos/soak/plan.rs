@@ -15,6 +15,8 @@ use rand::{RngExt, SeedableRng};
 
 /// The least time for an episode and the calm after it, if the run has more than one round.
 const EPISODE: Duration = Duration::from_secs(20);
+/// In a shorter run, keys, logs and caches still fill up.
+const LEVELS_OFF_AFTER: Duration = Duration::from_secs(30 * 60);
 
 /// One for each episode of a round.
 const NODE_FAULTS: [FaultKind; 7] = [Kill, Freeze, PowerCut, Blackout, FullDisk, EmptiedNode, RollingRestart];
@@ -132,6 +134,11 @@ impl Plan {
     pub(super) fn is_too_late(&self, number: usize, elapsed: Duration) -> bool {
         let end = if self.episodes[number].spares_first_node { self.duration } else { self.duration / 2 };
         number >= self.store.episodes_per_round() && elapsed > end
+    }
+
+    /// Whether the run is long enough to show leaks.
+    pub(super) fn is_long(&self) -> bool {
+        self.duration >= LEVELS_OFF_AFTER
     }
 
     pub(super) fn kinds(&self) -> Vec<FaultKind> {
