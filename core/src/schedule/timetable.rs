@@ -149,12 +149,6 @@ fn parse_cron(expression: &str) -> Result<Cron, FieldError> {
 
     let weekdays;
     if let [_, _, _, _, field] = fields.as_mut_slice() {
-        if let Some(part) = field.split(',').find(|part| is_last_of_several_days(part)) {
-            return Err(invalid(&format!(
-                "has {part:?} as the day of week, but L must follow a single day, as in FRIL. For the last weekday \
-                 of a month, write LW as the day of month"
-            )));
-        }
         weekdays = field.split(',').map(step_until_sunday).collect::<Vec<_>>().join(",");
         *field = &weekdays;
     }
@@ -185,8 +179,8 @@ fn step_until_sunday(part: &str) -> String {
     }
 }
 
-/// Names the field that is wrong, which the parser does not. Also refuses a step such as `*/90`, which would
-/// fire every hour.
+/// Names the field that is wrong, which the parser does not. Also refuses what the parser would misread: a
+/// step such as `*/90`, which would fire every hour, and a day of week such as `1-5L`.
 fn check_fields(parser: &CronParser, fields: &[&str]) -> Result<(), String> {
     for (index, (field, (name, first, values))) in fields.iter().zip(CRON_FIELDS).enumerate() {
         let mut steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse::<u32>().ok());
@@ -215,6 +209,15 @@ fn check_fields(parser: &CronParser, fields: &[&str]) -> Result<(), String> {
             ),
             None => format!("has {field:?} in the place of the {name}"),
         });
+    }
+
+    if let [.., weekdays] = fields
+        && let Some(part) = weekdays.split(',').find(|part| is_last_of_several_days(part))
+    {
+        return Err(format!(
+            "has {part:?} as the day of week, but L must follow a single day, as in FRIL. For the last weekday of a \
+             month, write LW as the day of month"
+        ));
     }
     Ok(())
 }
