@@ -72,6 +72,8 @@ pub enum CertificateFault {
     Expired,
     /// It is not valid yet.
     NotYetValid,
+    /// It is older than X.509 version 3.
+    UnsupportedVersion,
     /// It is damaged, revoked, or not for servers.
     Invalid,
 }
@@ -143,6 +145,9 @@ impl TransportError {
                 CertificateFault::Expired => "the target's certificate has expired",
                 CertificateFault::NotYetValid => {
                     "the target's certificate is not valid yet; compare the clocks"
+                }
+                CertificateFault::UnsupportedVersion => {
+                    "the target's certificate is not X.509 version 3; issue it again with a subjectAltName"
                 }
                 CertificateFault::Invalid => "the target's certificate cannot be used for a server",
             },

@@ -9,7 +9,7 @@ use hub_core::error::find_cause;
 use hyper::http::{Extensions, StatusCode};
 use hyper_util::client::legacy;
 use rustix::io::Errno;
-use rustls::CertificateError;
+use rustls::{CertificateError, OtherError};
 
 use super::connector::ConnectionInfo;
 use super::{ResolveError, SendState};
@@ -92,10 +92,7 @@ fn certificate_fault(error: &(dyn Error + 'static)) -> Option<CertificateFault> 
     }
     let Some(rustls::Error::InvalidCertificate(fault)) = error.downcast_ref() else { return None };
     Some(match fault {
-        // The library reports `Other` for a self-signed certificate that is not trusted.
-        CertificateError::UnknownIssuer | CertificateError::BadSignature | CertificateError::Other(_) => {
-            CertificateFault::UnknownIssuer
-        }
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => CertificateFault::UnknownIssuer,
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             CertificateFault::NameMismatch
         }
@@ -103,6 +100,12 @@ fn certificate_fault(error: &(dyn Error + 'static)) -> Option<CertificateFault> 
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             CertificateFault::NotYetValid
         }
+        CertificateError::Other(OtherError(cause)) => match cause.downcast_ref() {
+            // A self-signed certificate that is not trusted fails this check before its issuer is looked up.
+            Some(webpki::Error::CaUsedAsEndEntity) => CertificateFault::UnknownIssuer,
+            Some(webpki::Error::UnsupportedCertVersion) => CertificateFault::UnsupportedVersion,
+            _ => CertificateFault::Invalid,
+        },
         _ => CertificateFault::Invalid,
     })
 }

@@ -1,10 +1,11 @@
 //! Which certificates are accepted, and what is reported about the others.
 
 use hub_core::delivery::CertificateFault;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, date_time_ymd};
+use rcgen::{BasicConstraints, CertificateParams, CustomExtension, DnType, IsCa, KeyPair, date_time_ymd};
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::PrivateKeyDer;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::TlsAcceptor;
 
 use super::connections::LONG_LIFETIMES;
@@ -116,6 +117,44 @@ async fn it_says_what_is_wrong_with_a_certificate() {
     }
     let other = TransportError::Certificate(CertificateFault::NameMismatch);
     assert_eq!(call_host(&trusted, &trusted.client(), "other.example").await, Err(other));
+}
+
+/// How a client reacts to a certificate that rustls would not accept in the settings of a server.
+async fn call_with_unusable(certificate: Vec<u8>, key: KeyPair) -> Result<u16, TransportError> {
+    let key = aws_lc_rs::sign::any_supported_type(&key.into()).unwrap();
+    let unchecked = CertifiedKey::new(vec![certificate.into()], key);
+    let mut server = SelfSigned::new(|_| {});
+    server.config.cert_resolver = Arc::new(SingleCertAndKey::from(unchecked));
+
+    call_host(&server, &server.client(), "127.0.0.1").await
+}
+
+#[tokio::test]
+async fn a_certificate_of_version_1_is_refused_for_its_version_and_not_its_issuer() {
+    const VERSION_3: [u8; 5] = [0xa0, 0x03, 0x02, 0x01, 0x02];
+
+    // rcgen makes only version 3. The version is checked before the signature, which this change breaks.
+    let key = KeyPair::generate().unwrap();
+    let mut certificate = CertificateParams::default().self_signed(&key).unwrap().der().to_vec();
+    let field = certificate.windows(VERSION_3.len()).position(|bytes| bytes == VERSION_3).unwrap();
+    certificate[field + VERSION_3.len() - 1] = 0;
+
+    let fault = TransportError::Certificate(CertificateFault::UnsupportedVersion);
+    assert_eq!(call_with_unusable(certificate, key).await, Err(fault));
+}
+
+#[tokio::test]
+async fn a_certificate_with_an_unknown_critical_extension_is_refused_as_invalid() {
+    let mut extension = CustomExtension::from_oid_content(&[2, 5, 29, 99], vec![0x05, 0x00]);
+    extension.set_criticality(true);
+    let mut params = CertificateParams::default();
+    params.custom_extensions.push(extension);
+
+    let key = KeyPair::generate().unwrap();
+    let certificate = params.self_signed(&key).unwrap().der().to_vec();
+
+    let fault = TransportError::Certificate(CertificateFault::Invalid);
+    assert_eq!(call_with_unusable(certificate, key).await, Err(fault));
 }
 
 #[tokio::test]
