@@ -34,7 +34,7 @@ FROM scratch AS files
 COPY --from=chosen /files /
 
 FROM ${BASE}
-ARG VERSION=0.6.0
+ARG VERSION=0.7.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="Message Hub" \
       org.opencontainers.image.description="Carries messages between services, from any node, and loses none" \

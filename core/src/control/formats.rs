@@ -24,17 +24,20 @@ pub enum Formats {
     V0_5,
     /// Version 0.6 and later.
     V0_6,
+    /// Version 0.7 and later.
+    V0_7,
 }
 
 impl Formats {
     /// The formats of this version.
-    pub const NEWEST: Self = Self::V0_6;
+    pub const NEWEST: Self = Self::V0_7;
 
     /// The formats of the last release. A node serves with none that are older, so only state machines, which
     /// replay old logs, need to know about those.
     pub const OLDEST_SERVED: Self = Self::V0_5;
 
-    const ALL: [Self; 6] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5, Self::V0_6];
+    const ALL: [Self; 7] =
+        [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5, Self::V0_6, Self::V0_7];
 
     /// The first version of the hub that can read them.
     #[must_use]
@@ -46,6 +49,7 @@ impl Formats {
             Self::V0_4 => "0.4.0",
             Self::V0_5 => "0.5.0",
             Self::V0_6 => "0.6.0",
+            Self::V0_7 => "0.7.0",
         }
     }
 
@@ -267,8 +271,9 @@ mod tests {
             ("0.4.0", Formats::V0_4),
             ("0.5.0", Formats::V0_5),
             ("0.6.0", Formats::V0_6),
-            ("0.10.0", Formats::V0_6),
-            ("1.0.0", Formats::V0_6),
+            ("0.7.0", Formats::V0_7),
+            ("0.10.0", Formats::V0_7),
+            ("1.0.0", Formats::V0_7),
             ("", Formats::V0_1),
             ("main", Formats::V0_1),
         ] {

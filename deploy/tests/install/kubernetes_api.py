@@ -48,7 +48,7 @@ class Api(ThreadingHTTPServer):
         metadata = {
             "name": name,
             "namespace": "default",
-            "labels": {"app.kubernetes.io/managed-by": "Helm", "helm.sh/chart": "message-hub-0.6.0"},
+            "labels": {"app.kubernetes.io/managed-by": "Helm", "helm.sh/chart": "message-hub-0.7.0"},
             "annotations": {
                 "meta.helm.sh/release-name": release,
                 "meta.helm.sh/release-namespace": "default",
