@@ -92,9 +92,8 @@ impl ServingGate {
 /// Says which members keep the cluster from raising its formats. The node `me` is not one of them, even if
 /// the cluster has not recorded its new version yet.
 fn describe_wait(state: &State, me: NodeId) -> String {
-    let needed = state.pending_raise().map_or(Formats::OLDEST_SERVED, |raise| raise.to);
     let too_old: Vec<String> = state
-        .too_old_for(needed)
+        .too_old_for(Formats::OLDEST_SERVED)
         .filter(|member| member.id != me)
         .map(|member| format!("{} ({})", member.id, member.version))
         .collect();
@@ -108,7 +107,7 @@ fn describe_wait(state: &State, me: NodeId) -> String {
     format!(
         "the cluster still writes the formats of {written}; upgrade these nodes to {} or newer, or remove them \
          with `message-hub cluster remove`: {}",
-        needed.min_version(),
+        Formats::OLDEST_SERVED.min_version(),
         too_old.join(", ")
     )
 }
@@ -145,10 +144,10 @@ mod tests {
         State { formats, members, ..State::default() }
     }
 
-    /// A gate that follows a cluster with the formats of 0.4, and a task behind it that reports when it runs.
+    /// A gate that follows a cluster with the formats of 0.5, and a task behind it that reports when it runs.
     fn closed_gate() -> (ServingGate, watch::Sender<State>, oneshot::Receiver<()>) {
         let gate = ServingGate::new(Tasks::new(Arc::new(HubClock::default()), &Registry::new()).unwrap());
-        let state = watch::Sender::new(cluster(Formats::V0_4, &["0.6.0"]));
+        let state = watch::Sender::new(cluster(Formats::V0_5, &["0.7.0"]));
         gate.follow(state.subscribe());
 
         let (report, has_run) = oneshot::channel();
@@ -162,7 +161,7 @@ mod tests {
         assert!(tokio::time::timeout(TIMEOUT, &mut has_run).await.is_err());
         assert!(gate.check(&state.subscribe(), NodeId(1)).is_some());
 
-        state.send_modify(|state| state.formats = Formats::V0_5);
+        state.send_modify(|state| state.formats = Formats::V0_6);
 
         assert_eq!(tokio::time::timeout(TIMEOUT, has_run).await, Ok(Ok(())));
         assert_eq!(gate.check(&state.subscribe(), NodeId(1)), None);
@@ -180,13 +179,8 @@ mod tests {
 
     #[test]
     fn the_check_names_the_other_members_that_are_too_old() {
-        let versions = ["0.3.0", "0.5.0", "0.4.0"];
+        let detail = describe_wait(&cluster(Formats::V0_3, &["0.3.0", "0.6.0", "0.5.0"]), NodeId(1));
 
-        let from_0_3 = describe_wait(&cluster(Formats::V0_3, &versions), NodeId(1));
-        assert!(from_0_3.contains("to 0.5.0 or newer") && from_0_3.ends_with("`: 3 (0.4.0)"), "{from_0_3}");
-
-        let from_0_1 = describe_wait(&cluster(Formats::V0_1, &versions), NodeId(1));
-        assert!(from_0_1.contains("to 0.6.0 or newer"), "{from_0_1}");
-        assert!(from_0_1.ends_with("`: 2 (0.5.0), 3 (0.4.0)"), "{from_0_1}");
+        assert!(detail.contains("to 0.6.0 or newer") && detail.ends_with("`: 3 (0.5.0)"), "{detail}");
     }
 }

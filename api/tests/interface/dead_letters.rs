@@ -271,13 +271,6 @@ async fn reasons_that_differ_in_an_id_are_one_group_whose_filter_lists_and_takes
 }
 
 #[tokio::test]
-async fn until_the_upgrade_is_finished_each_text_is_a_group_of_its_own() {
-    let harness = with_dead_letters(Harness::new(), &ONE_BUG_AND_ANOTHER).await;
-
-    assert_eq!(harness.read(GROUPS).await["items"].as_array().unwrap().len(), 4);
-}
-
-#[tokio::test]
 async fn a_filter_on_the_reason_does_not_give_it_away_to_the_manager_of_the_sender() {
     let harness = with_mixed_causes().await;
 

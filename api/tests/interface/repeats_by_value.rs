@@ -1,6 +1,5 @@
 //! A repeat is the same request, whatever the order of its fields and its spacing.
 
-use hub_core::control::{Command, Formats};
 use hub_core::error::code;
 
 use crate::harness::{Call, Harness, TestResponse};
@@ -94,17 +93,5 @@ async fn a_reordered_repeat_gets_the_first_saga_or_transaction() {
 
         assert_eq!(repeat.header("idempotent-replayed"), Some("true"), "{}", repeat.text());
         assert_eq!(repeat.json()["id"], first.json()["id"]);
-    }
-}
-
-#[tokio::test]
-async fn a_saga_or_transaction_from_before_the_upgrade_is_repeated_by_its_bytes() {
-    for (path, [body, reordered]) in starts() {
-        let harness = Harness::with_stock().await;
-        post(&harness, path, &body).await;
-        harness.apply(Command::FinishUpgrade(Formats::V0_6));
-
-        assert_eq!(post(&harness, path, &body).await.header("idempotent-replayed"), Some("true"), "{path}");
-        post(&harness, path, &reordered).await.rejected(code::KEY_REUSED);
     }
 }

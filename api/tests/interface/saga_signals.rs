@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hub_core::access::Scope;
-use hub_core::control::{ArchiveRow, Command, Formats, SagaCommand};
+use hub_core::control::{ArchiveRow, Command, SagaCommand};
 use hub_core::error::code;
 use hub_core::id::SagaId;
 use hub_core::port::{AcceptMode, Clock, MessageStore, TransactionStore};
@@ -95,19 +95,6 @@ async fn a_waiting_saga_is_running_shows_its_deadline_and_is_no_finding() {
 
     assert_eq!(harness.read("/api/v1/sagas?waiting=true").await["items"][0]["waiting_until"], until);
     assert!(!harness.read("/api/v1/overview").await.to_string().contains("saga"));
-}
-
-#[tokio::test]
-async fn a_key_and_a_wait_are_refused_with_their_field_until_the_upgrade_is_finished() {
-    let harness = Harness::new();
-    harness.apply(Command::FinishUpgrade(Formats::V0_5));
-    let steps = json!([{"name": "approve", "wait": {"timeout_seconds": 60}}]);
-
-    for (body, pointer) in
-        [(json!({"key": "7", "steps": steps}), "/key"), (json!({"steps": steps}), "/steps/0/wait")]
-    {
-        assert_eq!(as_shop(&harness, post("", body)).await.expect(422).pointers(), [pointer]);
-    }
 }
 
 #[tokio::test]

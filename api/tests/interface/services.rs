@@ -513,7 +513,6 @@ async fn heartbeats() {
 #[tokio::test]
 async fn a_setting_that_cannot_take_effect_gets_a_warning() {
     let harness = Harness::new();
-    harness.call(Call::post("/api/v1/cluster/upgrade/finish").admin()).await.expect(200);
 
     for (delivery, expected) in [
         (json!({"mode": "pull", "timeout_ms": 10_000, "max_age_s": 60}), None),

@@ -245,16 +245,6 @@ async fn a_patch_is_refused_for_a_topic_and_for_a_service_that_is_not_registered
 }
 
 #[tokio::test]
-async fn a_patch_is_refused_until_the_upgrade_is_finished() {
-    let harness = Harness::new();
-    register(&harness, json!({"name": "stock"})).await.expect(201);
-    assert_eq!(harness.read(STOCK).await.get("owners"), None);
-
-    let refusal = patch(&harness, json!({"tags": []})).await.expect(422).json();
-    assert!(refusal["detail"].as_str().unwrap().contains("cluster upgrade --finish"), "{refusal}");
-}
-
-#[tokio::test]
 async fn a_minimum_concurrency_above_the_maximum_is_refused_with_its_field() {
     let harness = with_stock(json!({"delivery": {"max_concurrency": 50}})).await;
 

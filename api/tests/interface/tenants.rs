@@ -106,12 +106,3 @@ async fn an_invalid_tenant_limit_is_refused_with_its_field() {
         );
     }
 }
-
-#[tokio::test]
-async fn the_tenant_limit_is_refused_until_the_upgrade_is_finished() {
-    let harness = Harness::new();
-
-    let refusal = harness.call(register_with_limit(&json!(2))).await.json();
-
-    assert!(refusal["detail"].as_str().unwrap().contains("cluster upgrade --finish"), "{refusal}");
-}

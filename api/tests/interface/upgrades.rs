@@ -6,12 +6,12 @@ use serde_json::json;
 
 use crate::harness::{Call, Harness, TestResponse};
 
-/// A cluster that was founded with this version, and has never finished an upgrade. Its node runs 0.6.
+/// A cluster that was founded with this version, and has never finished an upgrade. Its node runs 0.7.
 fn founded_with(version: &str) -> Harness {
     let harness = Harness::new();
     harness.fakes.control.restore(|_| Machine::default());
     harness.admit(1, version);
-    harness.admit(1, "0.6.0");
+    harness.admit(1, "0.7.0");
     harness
 }
 
@@ -21,7 +21,7 @@ async fn finish(harness: &Harness) -> TestResponse {
 
 #[tokio::test]
 async fn work_is_refused_until_the_formats_are_raised() {
-    let harness = founded_with("0.4.0");
+    let harness = founded_with("0.5.0");
     let register = || Call::post("/api/v1/services/register").admin().json(&json!({"name": "stock"}));
 
     for call in
@@ -32,13 +32,13 @@ async fn work_is_refused_until_the_formats_are_raised() {
     }
     assert!(harness.fakes.control.view().services.is_empty());
 
-    harness.apply(Command::FinishUpgrade(Formats::V0_5));
+    harness.apply(Command::FinishUpgrade(Formats::V0_6));
     harness.call(register()).await.expect(201);
 }
 
 #[tokio::test]
 async fn a_member_can_be_seen_and_removed_before_the_formats_are_raised() {
-    let harness = founded_with("0.4.0");
+    let harness = founded_with("0.5.0");
 
     harness.call(Call::get("/api/v1/cluster").admin()).await.expect(200);
     harness.call(Call::delete("/api/v1/cluster/members/2").admin()).await.expect(204);
@@ -47,17 +47,17 @@ async fn a_member_can_be_seen_and_removed_before_the_formats_are_raised() {
 #[tokio::test]
 async fn an_upgrade_is_finished_once_no_node_is_old() {
     let harness = Harness::new();
-    harness.admit(1, "0.5.0");
-    harness.admit(2, "0.6.0");
+    harness.admit(1, "0.6.0");
+    harness.admit(2, "0.7.0");
     let refused = finish(&harness).await.expect(409).rejected(code::OLD_NODES).json();
     let detail = refused["detail"].as_str().unwrap();
-    assert!(detail.ends_with("to 0.6.0 or newer, or remove them: 1 (0.5.0)"), "{detail}");
+    assert!(detail.ends_with("to 0.7.0 or newer, or remove them: 1 (0.6.0)"), "{detail}");
 
-    harness.admit(1, "0.6.0");
+    harness.admit(1, "0.7.0");
     for _ in 0..2 {
         let finished = finish(&harness).await.expect(200).json();
         let nothing_left =
-            json!({"oldest_version": "0.6.0", "next_oldest_version": "0.6.0", "outdated_nodes": []});
+            json!({"oldest_version": "0.7.0", "next_oldest_version": "0.7.0", "outdated_nodes": []});
         assert_eq!(finished, nothing_left);
     }
 }

@@ -34,7 +34,7 @@ impl Formats {
 
     /// The formats of the last release. A node serves with none that are older, so only state machines, which
     /// replay old logs, need to know about those.
-    pub const OLDEST_SERVED: Self = Self::V0_5;
+    pub const OLDEST_SERVED: Self = Self::V0_6;
 
     const ALL: [Self; 7] =
         [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5, Self::V0_6, Self::V0_7];
@@ -86,15 +86,6 @@ fn major_minor(version: &str) -> [Option<u32>; 2] {
     [parts.next().flatten(), parts.next().flatten()]
 }
 
-/// The step that takes a cluster to formats with which its nodes serve.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FormatsRaise {
-    /// The formats that it leads to. Every member must be able to read them.
-    pub to: Formats,
-    /// The command to propose.
-    pub command: Command,
-}
-
 impl State {
     /// The nodes whose version cannot read these formats.
     pub fn too_old_for(&self, formats: Formats) -> impl Iterator<Item = &Member> {
@@ -107,22 +98,15 @@ impl State {
         self.formats >= Formats::OLDEST_SERVED
     }
 
-    /// What the cluster has to do before its nodes serve; `None` if they do.
+    /// The command that raises the formats to [`Formats::OLDEST_SERVED`]; `None` if nodes serve already.
     #[must_use]
-    pub fn pending_raise(&self) -> Option<FormatsRaise> {
-        if self.has_served_formats() {
-            return None;
+    pub fn pending_raise(&self) -> Option<Command> {
+        match self.formats {
+            // `FinishUpgrade` would start the deletion of dead letters, which is for an operator to decide.
+            Formats::V0_1 => Some(Command::RaiseFromV0_1),
+            _ if self.has_served_formats() => None,
+            _ => Some(Command::FinishUpgrade(Formats::OLDEST_SERVED)),
         }
-
-        // `FinishUpgrade` would start the deletion of dead letters, which is for an operator to decide. The
-        // command that does not is unknown to version 0.5, so there is no way back to that.
-        if self.formats == Formats::V0_1 {
-            return Some(FormatsRaise { to: Formats::V0_6, command: Command::RaiseFromV0_1 });
-        }
-        Some(FormatsRaise {
-            to: Formats::OLDEST_SERVED,
-            command: Command::FinishUpgrade(Formats::OLDEST_SERVED),
-        })
     }
 
     /// Whether `FinishUpgrade` with the newest formats would change nothing.
@@ -201,43 +185,43 @@ mod tests {
     }
 
     fn raise(machine: &mut Machine) -> Reply {
-        let raise = machine.state().pending_raise().unwrap();
-        apply_checked(machine, raise.command)
+        let command = machine.state().pending_raise().unwrap();
+        apply_checked(machine, command)
     }
 
     #[test]
-    fn the_formats_of_0_2_to_0_4_are_raised_to_those_of_0_5_beside_a_0_5_member() {
-        for founded_with in ["0.2.0", "0.3.0", "0.4.0"] {
-            let mut machine = cluster(founded_with, &["0.6.0", "0.5.0"]);
+    fn the_formats_of_0_2_to_0_5_are_raised_to_those_of_0_6_beside_a_0_6_member() {
+        for founded_with in ["0.2.0", "0.3.0", "0.4.0", "0.5.0"] {
+            let mut machine = cluster(founded_with, &["0.7.0", "0.6.0"]);
 
             assert_eq!(raise(&mut machine), Reply::Done);
 
             let state = machine.state();
-            assert_eq!((state.formats, state.pending_raise()), (Formats::V0_5, None), "{founded_with}");
+            assert_eq!((state.formats, state.pending_raise()), (Formats::V0_6, None), "{founded_with}");
             assert_eq!((state.keeps_dead_letters, state.upgraded_at), (false, None), "{founded_with}");
         }
     }
 
     #[test]
     fn a_raise_is_refused_while_a_member_cannot_read_its_formats() {
-        for (founded_with, too_old) in [("0.3.0", "0.4.0"), ("0.1.0", "0.5.0")] {
-            let mut machine = cluster(founded_with, &["0.6.0", too_old]);
+        for founded_with in ["0.1.0", "0.5.0"] {
+            let mut machine = cluster(founded_with, &["0.7.0", "0.5.0"]);
 
-            assert!(matches!(raise(&mut machine), Reply::Refused(Refusal::Invalid { .. })), "{too_old}");
+            assert!(matches!(raise(&mut machine), Reply::Refused(Refusal::Invalid { .. })), "{founded_with}");
             assert!(!machine.state().has_served_formats());
         }
     }
 
     #[test]
     fn a_raise_from_0_1_keeps_dead_letters_until_the_upgrade_is_finished() {
-        let mut machine = cluster("0.1.0", &["0.6.0", "0.6.0"]);
+        let mut machine = cluster("0.1.0", &["0.7.0", "0.7.0"]);
 
         assert_eq!(raise(&mut machine), Reply::Done);
         let raised = machine.state();
         assert!(raised.has_served_formats() && !raised.is_upgrade_finished());
         assert_eq!((raised.keeps_dead_letters, raised.upgraded_at), (true, None));
 
-        assert_eq!(apply_checked(&mut machine, Command::FinishUpgrade(Formats::V0_6)), Reply::Done);
+        assert_eq!(apply_checked(&mut machine, Command::FinishUpgrade(Formats::NEWEST)), Reply::Done);
         let finished = machine.state();
         assert!(finished.is_upgrade_finished());
         assert_eq!((finished.keeps_dead_letters, finished.upgraded_at), (false, Some(finished.clock)));

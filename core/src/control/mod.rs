@@ -45,7 +45,7 @@ pub use archive::ArchiveRow;
 pub use breaker_command::{BreakerChange, BreakerCommand};
 pub use command::{Command, ExpiredInstance, Gone, HealthChange, Registration, ServiceChange};
 pub use database::{DataLoss, DatabaseCommand, DatabaseState, Marker};
-pub use formats::{Formats, FormatsRaise};
+pub use formats::Formats;
 pub use incidents::{Incident, incidents};
 pub use job_command::JobCommand;
 pub use machine::Machine;

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::Saga;
-use crate::control::Formats;
 use crate::id::{MessageId, SagaId, ServiceName};
 use crate::limit::OwnerUsage;
 use crate::time::Timestamp;
@@ -29,16 +28,10 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Those of a start that carries none, as all do before [`Formats::V0_6`].
+    /// Those of a start that carries none, as all do before version 0.6.
     pub const FIXED: Self = Self { open: 10_000, open_bytes: 64 << 20 };
     /// The default of the settings.
     pub const DEFAULT: Self = Self { open: 200_000, open_bytes: 256 << 20 };
-
-    /// Those that apply in a cluster that writes these formats.
-    #[must_use]
-    pub fn within(self, formats: Formats) -> Self {
-        if formats >= Formats::V0_6 { self } else { Self::FIXED }
-    }
 
     /// Most bytes of the sagas that have ended, so that the state stays bounded while the archive is
     /// unavailable.

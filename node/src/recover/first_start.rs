@@ -103,7 +103,7 @@ async fn raise_formats(
         rest_url: member.rest_url.clone(),
         version: VERSION.into(),
     };
-    for command in [admit, raise.command] {
+    for command in [admit, raise] {
         if let Reply::Refused(refusal) = propose(context, groups, command, deadline).await? {
             warn!(%refusal, "the formats are raised only after the recovery");
             break;

@@ -115,12 +115,12 @@ mod tests {
     fn an_upgrade_can_be_finished_once_no_old_node_is_left() {
         let mut cluster = Cluster::default();
         let old = Formats::V0_2;
-        let new = Formats::V0_6;
+        let new = Formats::V0_7;
         assert_eq!(cluster.admit(1, "0.2.0"), (false, old));
         assert_eq!(cluster.admit(2, "0.2.0"), (false, old));
-        assert_eq!(cluster.admit(1, "0.6.0"), (false, old));
+        assert_eq!(cluster.admit(1, "0.7.0"), (false, old));
         assert_eq!(cluster.apply(Command::FinishUpgrade(new)), (false, old));
-        assert_eq!(cluster.admit(2, "0.6.0"), (true, old));
+        assert_eq!(cluster.admit(2, "0.7.0"), (true, old));
         assert_eq!(cluster.apply(Command::FinishUpgrade(new)), (false, new));
         assert_eq!(cluster.apply(Command::FinishUpgrade(old)), (false, new));
     }
@@ -129,10 +129,10 @@ mod tests {
     fn an_upgrade_can_be_finished_after_a_raise_from_0_1() {
         let mut cluster = Cluster::default();
         cluster.admit(1, "0.1.0");
-        cluster.admit(1, "0.6.0");
+        cluster.admit(1, "0.7.0");
 
         assert_eq!(cluster.apply(Command::RaiseFromV0_1), (true, Formats::V0_6));
-        assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_6)), (false, Formats::V0_6));
+        assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_7)), (false, Formats::V0_7));
     }
 
     #[test]
@@ -167,8 +167,8 @@ mod tests {
         let mut cluster = Cluster::default();
         cluster.admit(1, "0.1.0");
         cluster.admit(1, "0.2.0");
-        assert_eq!(cluster.admit(1, "0.6.0"), (true, Formats::V0_1));
-        assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_6)), (false, Formats::V0_6));
+        assert_eq!(cluster.admit(1, "0.7.0"), (true, Formats::V0_1));
+        assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_7)), (false, Formats::V0_7));
         let state = cluster.machine.state();
         assert_eq!(state.upgraded_at, Some(state.clock));
     }
@@ -182,8 +182,8 @@ mod tests {
             cluster.apply(Command::FinishUpgrade(Formats::V0_2));
             let before = cluster.machine.state().upgraded_at;
             assert_eq!(before.is_some(), founder == "0.1.0");
-            cluster.admit(1, "0.6.0");
-            assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_6)), (false, Formats::V0_6));
+            cluster.admit(1, "0.7.0");
+            assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_7)), (false, Formats::V0_7));
             assert_eq!(cluster.machine.state().upgraded_at, before, "{founder}");
         }
     }

@@ -161,7 +161,7 @@ impl Node {
         let (cluster, handles) = control_port(&context, &transport, &groups, &peers, &cache, fenced);
         start_clock_sync(&context, &endpoints, &groups, &peers, &handles)?;
         start_state_watchers(&context, &transport, &groups, &handles, &peers, &cache)?;
-        raise::start(&context, &groups, &peers, &startup).await;
+        raise::start(&context, &groups, &startup).await;
         wait_for_newest_marker(&context, &groups).await;
         let targets = targets(&context, own_ports, &groups);
         let (health, consumers) =

@@ -69,11 +69,11 @@ impl From<StoreStatus> for StoreView {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct UpgradeView {
     /// The oldest version that a node may run. It can read everything that is written.
-    #[schema(value_type = String, example = "0.5.0")]
+    #[schema(value_type = String, example = "0.6.0")]
     pub oldest_version: &'static str,
     /// The oldest version that a node may run once the upgrade is finished; the same if there is nothing to
     /// finish.
-    #[schema(value_type = String, example = "0.6.0")]
+    #[schema(value_type = String, example = "0.7.0")]
     pub next_oldest_version: &'static str,
     /// Nodes that run a version older than `next_oldest_version`. The upgrade can be finished when there are
     /// none.

@@ -7,7 +7,6 @@ use axum::Json;
 use axum::extract::State;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use hub_core::access::Scope;
-use hub_core::control::Formats;
 use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{DeadGroup, DeadGroups, Filter, Record};
@@ -188,11 +187,7 @@ pub(super) async fn groups(
         let groups = found.groups.into_iter().map(|group| DeadGroup { target_reason: None, ..group });
         found = DeadGroups::new(groups.collect(), found.complete);
     }
-
-    // A node of version 0.5 would find nothing for a job with a pattern.
-    if hub.view.with(|state| state.formats >= Formats::V0_6) {
-        found = found.by_pattern();
-    }
+    let found = found.by_pattern();
 
     // The store cannot tell the caller's service from a topic of that name.
     let is_visible = |group: &DeadGroup| {

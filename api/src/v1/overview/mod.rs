@@ -137,7 +137,6 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     });
     find_gone_culprits(&hub, &mut findings).await;
     tenants::add_findings(&hub, &caller, (&control.state, &current), &backlogs, &mut findings).await;
-    findings.extend(tenants::unfinished_upgrade(&cluster, &findings));
     findings.extend(failures::retry_findings(&hub, &caller, &backlogs, &findings).await);
     findings.extend(blocked_key_findings(&hub, &backlogs).await);
     findings.extend(snoozes::findings(&hub, &control.state, &backlogs).await);

@@ -18,7 +18,7 @@ pub(super) fn findings(hub: &Hub, state: &State) -> Vec<Finding> {
         ("calls that wait for a change on this node", &hub.watches.usage(), options.watch_limit()),
     ];
 
-    let all = limits.into_iter().chain(state.sagas.usage(options.saga_limits.within(state.formats)));
+    let all = limits.into_iter().chain(state.sagas.usage(options.saga_limits));
     all.filter_map(|(what, usage, limit)| finding(what, usage, limit)).collect()
 }
 

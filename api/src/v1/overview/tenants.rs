@@ -1,12 +1,12 @@
-//! Finds the tenants that are paused, that wait for their limit, or that get no turns.
+//! Finds the tenants that are paused, or that wait for their limit.
 
 use std::collections::BTreeMap;
 
-use hub_core::control::{Formats, State};
+use hub_core::control::State;
 use hub_core::fairness::PausedTenant;
 use hub_core::id::ServiceName;
 use hub_core::message::{Filter, Status};
-use hub_core::port::{Backlog, ClusterStatus, StoreError};
+use hub_core::port::{Backlog, StoreError};
 use hub_core::registry::Service;
 use hub_types::command;
 
@@ -66,16 +66,6 @@ pub(super) async fn add_findings(
     findings
         .retain(|finding| finding.kind != "backlog" || !finding.service.as_ref().is_some_and(is_explained));
     findings.extend(found);
-}
-
-/// Says so if a backlog is worked off without turns, because the log may not have flows yet.
-pub(super) fn unfinished_upgrade(cluster: &ClusterStatus, findings: &[Finding]) -> Option<Finding> {
-    let lacks_turns = cluster.messages.is_some() && cluster.formats < Formats::V0_6;
-    let explanation = "senders and tenants do not take turns until the upgrade is finished, so one backlog delays all of them";
-
-    (lacks_turns && findings.iter().any(|finding| finding.kind == "backlog")).then(|| {
-        Finding::new("upgrade_unfinished", Severity::Notice, explanation, &command::cluster_finish_upgrade())
-    })
 }
 
 async fn paused_finding(

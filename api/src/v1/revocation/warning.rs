@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use hub_core::access::{Actor, ISSUER_SEPARATOR};
 use hub_core::audit;
-use hub_core::control::Formats;
 use hub_core::port::StoreError;
 
 use crate::auth::Access;
@@ -24,11 +23,7 @@ pub(super) async fn about_subject(hub: &Hub, subject: &str) -> Option<String> {
 
     let deadline = hub.clock.instant() + LOOKUP_TIMEOUT;
     match hub.store_call(deadline, find_caller(hub, subject)).await {
-        Ok(Match::Id) => None,
-        Ok(Match::Name { .. }) if state.formats >= Formats::V0_6 => None,
-        Ok(Match::Name { id }) => {
-            Some(format!("nodes of version 0.5 do not know a person by name: also revoke {id}"))
-        }
+        Ok(Match::Exact) => None,
         Ok(Match::OtherCase { name }) => {
             Some(format!("the person's tokens have the name {name:?}, with other capitals: also revoke that"))
         }
@@ -42,23 +37,22 @@ pub(super) async fn about_subject(hub: &Hub, subject: &str) -> Option<String> {
 
 /// How a subject names a caller that the store has seen.
 enum Match {
-    Id,
-    Name { id: String },
+    Exact,
     OtherCase { name: String },
     None,
 }
 
 async fn find_caller(hub: &Hub, subject: &str) -> Result<Match, StoreError> {
     if hub.store.senders().await?.iter().any(|sender| sender.as_str() == subject) {
-        return Ok(Match::Id);
+        return Ok(Match::Exact);
     }
 
     let filter = audit::Filter { actor: Some(subject.into()), ..audit::Filter::default() };
     let newest = hub.audit.page(&filter, None, 1).await?.items.pop();
     Ok(match newest.as_ref().map(|record| Actor::parse(&record.actor)) {
-        Some(Actor { id, .. }) if id == subject => Match::Id,
-        Some(Actor { id, name: Some(name) }) if name == subject || name.to_lowercase() == subject => {
-            Match::Name { id: id.to_owned() }
+        Some(Actor { id, .. }) if id == subject => Match::Exact,
+        Some(Actor { name: Some(name), .. }) if name == subject || name.to_lowercase() == subject => {
+            Match::Exact
         }
         Some(Actor { name: Some(name), .. }) => Match::OtherCase { name: name.to_owned() },
         _ => Match::None,

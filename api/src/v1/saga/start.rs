@@ -9,17 +9,16 @@ use axum::http::header::LOCATION;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, SagaCommand};
+use hub_core::control::{Command, SagaCommand};
 use hub_core::id::{SagaId, ServiceName};
 use hub_core::message::Priority;
-use hub_core::saga::{Definition, MAX_DEFINITION_BYTES, RETENTION, Refused};
+use hub_core::saga::{MAX_DEFINITION_BYTES, RETENTION, Refused};
 
 use super::input::SagaInput;
 use super::lookup::FoundSaga;
 use super::view::SagaView;
 use crate::extract::{
-    Caller, HalfClose, Params, bad_field, fingerprint, idempotency_key, read_body, reject_preconditions,
-    without_tenants,
+    Caller, HalfClose, Params, fingerprint, idempotency_key, read_body, reject_preconditions, without_tenants,
 };
 use crate::hub::Hub;
 use crate::load::ShedClass;
@@ -78,8 +77,7 @@ pub(super) async fn start(
     let body = read_body(&hub, &headers, body, MAX_DEFINITION_BYTES, false).await?;
     let input = SagaInput::parse(&body.bytes)?;
     let hashed = without_tenants(&body.bytes);
-    let formats = hub.view.with(|state| state.formats);
-    let key = key.map(|key| (Arc::from(key), RequestHash::new(&hashed, fingerprint).to_store(formats)));
+    let key = key.map(|key| (Arc::from(key), RequestHash::new(&hashed, fingerprint).to_store()));
     hub.shed(ShedClass::of(Priority::default()))?;
     let long_poll = LongPoll::begin(&hub, &caller, half_close, wait)?;
 
@@ -104,7 +102,6 @@ pub(super) async fn start(
         problem
     })?);
     drop(body);
-    require_formats(&definition, formats)?;
 
     // As above, the state machine knows the holder of a key only until a minute after its end.
     if let Some((sender, key)) = definition.sender().zip(definition.key.as_deref())
@@ -119,31 +116,10 @@ pub(super) async fn start(
     let targets: Vec<_> = actions.map(|action| &action.target).collect();
     let rate_limits = check_rate_limits(&hub, &caller, targets.into_iter(), true).await?;
     let id = SagaId(hub.ids.message_id(hub.clock.now()).0);
-    let command = Command::Saga(SagaCommand::Start {
-        id,
-        definition,
-        limits: hub.options.get().saga_limits.within(formats),
-    });
+    let command = Command::Saga(SagaCommand::Start { id, definition, limits: hub.options.get().saga_limits });
     let found = FoundSaga::from_change(submit(&hub, hub.ids.request_id(), command, deadline).await??)?;
     let is_repeat = found.saga.id != id;
     rate_limits.add_headers(respond(&hub, &caller, found, is_repeat, long_poll).await)
-}
-
-/// A node of version 0.5 could not read the command.
-fn require_formats(definition: &Definition, formats: Formats) -> Result<(), Problem> {
-    let key = definition.key.as_ref().map(|_| "/key".to_owned());
-    let wait = || {
-        definition
-            .steps
-            .iter()
-            .position(|step| step.wait_s.is_some())
-            .map(|index| format!("/steps/{index}/wait"))
-    };
-
-    match key.or_else(wait).filter(|_| formats < Formats::V0_6) {
-        Some(pointer) => Err(bad_field(&pointer, Formats::V0_6.upgrade_required_message())),
-        None => Ok(()),
-    }
 }
 
 /// The body with and without the default sender as its first field. The SDKs name it in a direct call, but

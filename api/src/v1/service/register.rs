@@ -8,7 +8,7 @@ use axum::http::header::LOCATION;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use hub_core::access::Scope;
-use hub_core::control::{self, Command, Formats, Reply, ServiceUpdate, SettingsChange};
+use hub_core::control::{self, Command, Reply, ServiceUpdate, SettingsChange};
 use hub_core::error::code;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::{CheckKind, MAX_INSTANCES, MAX_SERVICES, Service};
@@ -101,11 +101,7 @@ pub(super) async fn register(
         return Ok(service_change_response(&hub, state.revision, service.revision, view));
     }
 
-    let command = if state.records_owners() {
-        Command::UpdateService(Box::new(update.clone()))
-    } else {
-        Command::Register(Box::new(resolved.registration))
-    };
+    let command = Command::UpdateService(Box::new(update.clone()));
     let instances: Vec<_> = update.instances.iter().map(|(id, ..)| id.clone()).collect();
     let changed = propose(&hub, &change, &name, command, &instances).await?;
     let index = changed.index;
@@ -160,10 +156,6 @@ pub(super) async fn patch(
 
     let state = hub.read_control(true, hub.deadline()).await?;
     let current = state.services.get(&name).ok_or_else(|| no_service(&name))?.effective_settings();
-    if !state.records_owners() {
-        let detail = format!("this call {}", Formats::V0_6.upgrade_required_message());
-        return Err(Problem::new(code::INVALID_FIELDS, detail));
-    }
 
     let (patch, errors) =
         json::read_fields(&body.bytes, |reader| settings_input::read_patch(reader, &current))?;

@@ -85,7 +85,7 @@ pub(super) fn service_view(service: &Service, state: &control::State, caller: &P
         message_types: service.message_types.iter().map(ToString::to_string).collect(),
         metadata: service.metadata.as_deref().and_then(|text| serde_json::from_str(text).ok()),
         tags: service.tags.iter().map(ToString::to_string).collect(),
-        owners: state.records_owners().then(|| owners.collect()),
+        owners: Some(owners.collect()),
         overridden: service
             .owners
             .as_deref()

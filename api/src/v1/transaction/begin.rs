@@ -103,7 +103,7 @@ pub(super) async fn begin(
     let hash = RequestHash::new(&without_tenants(&body.bytes), |body| {
         StableHash::default().number(one_shot.into()).bytes(body).finish()
     });
-    let key = key.map(|key| (Arc::from(key), hash.to_store(hub.view.with(|state| state.formats))));
+    let key = key.map(|key| (Arc::from(key), hash.to_store()));
     if !errors.is_empty() {
         let rejection = Problem::fields(errors);
         // A message may have expired, or a service may have left the registry, since the first request.
