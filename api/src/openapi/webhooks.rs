@@ -50,6 +50,7 @@ const MESSAGE: &[Header] = &[
     SIGNATURE[0],
     SIGNATURE[1],
     ("Hub-Attempt", "The number of the attempt, from 1.", "1", true),
+    ("Hub-Snoozes", "How often the message was snoozed, if it was. Only a snooze changes it.", "1", false),
     ("ce-id", "The message's id.", ID, true),
     ("ce-source", "The sending service.", "story", true),
     ("ce-type", "The type of the message, percent-encoded.", "character.created", true),

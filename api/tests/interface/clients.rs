@@ -231,8 +231,15 @@ async fn services_get_the_calls_that_the_document_describes() {
         "schedule": {"name": "nightly", "scheduled_at": "2027-01-01T02:30:00+01:00"},
     });
     record.message.extras = Some(Extras::from_json(&extras.to_string()).unwrap());
-    let delivery =
-        Delivery { message: &record.message, attempt: 1, service, instance, now, context: Some(TRACE) };
+    let delivery = Delivery {
+        message: &record.message,
+        attempt: 1,
+        snoozes: 1,
+        service,
+        instance,
+        now,
+        context: Some(TRACE),
+    };
     let call = delivery.to_call(patience).unwrap();
     check(&document, "message", &call);
     let received: DeliveredMessage = serde_json::from_slice(&call.body).unwrap();

@@ -61,7 +61,8 @@ impl ConsumerQueue for FakeConsumers {
                 attempt: attempt(record),
                 lease_end: until,
             };
-            Claimed::new(claim, record.message.clone())
+            let snoozes = record.attempts.iter().map(|attempt| u32::from(attempt.is_snooze())).sum();
+            Claimed { snoozes, ..Claimed::new(claim, record.message.clone()) }
         };
         Ok(due.take(take.count as usize).map(lease).collect())
     }

@@ -65,6 +65,26 @@ async fn a_nack_with_snooze_delays_the_message() {
 }
 
 #[tokio::test]
+async fn only_a_received_message_that_was_snoozed_has_a_count() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let receive = async || {
+        let batch = harness.call(Call::post("/api/v1/services/printer/receive").admin()).await;
+        batch.expect(200).json()["messages"][0].clone()
+    };
+
+    let id = send(&harness, |_| {}).await;
+    let received = receive().await;
+    assert_eq!((&received["id"], received.get("snoozes")), (&json!(id), None));
+
+    send(&harness, |record| {
+        snoozed(record);
+        record.status = Status::Pending;
+    })
+    .await;
+    assert_eq!(receive().await["snoozes"], 1);
+}
+
+#[tokio::test]
 async fn an_invalid_snooze_is_refused_with_its_field() {
     for (body, pointer) in [
         (json!({"attempt": 1, "snooze": true}), "/delay_seconds"),

@@ -23,6 +23,10 @@ pub struct Claimed {
     pub message: Message,
     /// Counted retries so far.
     pub retry_count: u32,
+    /// How often it was snoozed, also before a replay. A store keeps only the last snooze, so this is the
+    /// number of that attempt, less the stored attempts before it. It changes only with a snooze, which then
+    /// also adds the claims that were released unused.
+    pub snoozes: u32,
     /// Why its previous attempt failed; `None` if none has. A consumer's lease need not have it.
     pub last_error: Option<Arc<str>>,
     /// The flow under which the store schedules it. A consumer's lease need not have it.
@@ -33,7 +37,7 @@ impl Claimed {
     /// A message that has not failed before, under the flow of its sender and tenant.
     #[must_use]
     pub fn new(claim: Claim, message: Message) -> Self {
-        Self { claim, flow: FlowKey::from(&message), message, retry_count: 0, last_error: None }
+        Self { claim, flow: FlowKey::from(&message), message, retry_count: 0, snoozes: 0, last_error: None }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The requests and responses of consumers: services that pull their messages, or defer a pushed one.
 
 use std::borrow::Cow;
+use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -64,6 +65,10 @@ pub struct ReceivedMessage<'a> {
     pub created_at: Timestamp,
     /// The number of the attempt, from 1. `nack` and `extend` need it.
     pub attempt: u32,
+    /// How often it was snoozed, if it was. Only a snooze changes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u32>, minimum = 1))]
+    pub snoozes: Option<NonZeroU32>,
     /// Its ordering key, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]

@@ -17,6 +17,7 @@ use super::{Call, HUB_USER_AGENT, MAX_KEPT_BODY, SendState};
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const HUB_ATTEMPT: HeaderName = HeaderName::from_static("hub-attempt");
+const HUB_SNOOZES: HeaderName = HeaderName::from_static("hub-snoozes");
 const HUB_SIGNATURE: HeaderName = HeaderName::from_static("hub-signature");
 const WEBHOOK_ID: HeaderName = HeaderName::from_static("webhook-id");
 const WEBHOOK_TIMESTAMP: HeaderName = HeaderName::from_static("webhook-timestamp");
@@ -36,6 +37,8 @@ pub struct Delivery<'a> {
     pub message: &'a Message,
     /// Number of the attempt, from 1.
     pub attempt: u32,
+    /// How often the message was snoozed.
+    pub snoozes: u32,
     /// The service that receives it.
     pub service: &'a Service,
     /// The instance of the service that is called.
@@ -160,6 +163,9 @@ impl Delivery<'_> {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         headers.insert(USER_AGENT, HUB_USER_AGENT);
         headers.insert(HUB_ATTEMPT, HeaderValue::from(self.attempt));
+        if self.snoozes > 0 {
+            headers.insert(HUB_SNOOZES, HeaderValue::from(self.snoozes));
+        }
         headers.insert(CE_SPECVERSION, HeaderValue::from_static("1.0"));
         let timestamp = self.now.date.as_millis().div_euclid(1000);
         headers.insert(WEBHOOK_TIMESTAMP, HeaderValue::from(timestamp));
@@ -345,6 +351,7 @@ mod tests {
         let delivery = Delivery {
             message: &message,
             attempt: 1,
+            snoozes: 0,
             service: &service,
             instance: &instance,
             now,

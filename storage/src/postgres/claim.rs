@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use hub_core::delivery::{Claim, LEASE_EXPIRED_ERROR, LEASE_GRACE_PERIOD};
 use hub_core::fairness::{FlowCounts, FlowKey};
 use hub_core::id::{NodeId, ServiceName};
-use hub_core::message::AGING_INTERVAL;
+use hub_core::message::{AGING_INTERVAL, Attempt};
 use hub_core::port::{BacklogSize, Claimed, FreeSlots, StoreError};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
@@ -310,9 +310,14 @@ fn byte_limit(bytes: u64) -> i64 {
 /// The select list of the claiming statements, from `claimed c` and `messages m`.
 fn claimed_columns() -> String {
     let message = messages::select_list();
+    let snoozed = Attempt::SNOOZED;
+    // A snooze uses no retry, so the attempts are read only if there were more of them than retries.
     format!(
         "{message}, c.owner, c.attempt, c.retry_count, c.ordinal, hub_millis(c.claimed_at) AS claimed_at, c.error_message, \
-         c.flow"
+         c.flow, CASE WHEN c.attempt - 1 <= c.retry_count THEN 0 ELSE coalesce(( \
+             SELECT s.number - (SELECT count(*)::int4 FROM attempts a WHERE a.id = ANY (ARRAY[s.id]) AND a.number < s.number) \
+             FROM attempts s WHERE s.id = ANY (ARRAY[c.id]) AND s.error_class = '{snoozed}' LIMIT 1 \
+         ), 0) END AS snoozes"
     )
 }
 
@@ -454,7 +459,8 @@ fn read_claimed(row: &PgRow, flow: FlowKey, lease_end: Timestamp) -> Result<Clai
         lease_end,
     };
     let last_error = row::text(row, "error_message")?;
-    Ok(Claimed { claim, message, retry_count: row::count(row, "retry_count")?, last_error, flow })
+    let (retry_count, snoozes) = (row::count(row, "retry_count")?, row::count(row, "snoozes")?);
+    Ok(Claimed { claim, message, retry_count, snoozes, last_error, flow })
 }
 
 /// Which leases a search for due messages looks at.

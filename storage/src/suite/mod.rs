@@ -250,6 +250,8 @@ pub fn cases() -> Vec<Case> {
         probe::a_message_that_was_a_probe_is_not_claimed_again,
         probe::a_claim_carries_the_error_of_the_previous_attempt,
         snooze::a_message_keeps_its_failures_and_only_its_last_snooze,
+        snooze::a_claim_counts_the_snoozes_but_not_the_failures,
+        snooze::neither_a_release_nor_a_replay_changes_the_count_of_snoozes,
         snooze::a_repeated_snooze_takes_effect_once,
         snooze::only_an_operator_ends_a_snooze_early,
         snooze::a_message_that_is_snoozed_after_its_max_age_waits_for_the_sweep,

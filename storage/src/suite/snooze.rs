@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hub_core::delivery::{Nack, RetryPolicy, Settlement};
 use hub_core::message::{NewMessage, Status};
-use hub_core::port::RetryScope;
+use hub_core::port::{Claimed, RetryScope};
 
 use super::fixtures::MAX_AGE;
 use super::{CaseResult, Failure, Harness, ensure, ensure_eq};
@@ -46,6 +46,42 @@ pub(super) async fn a_message_keeps_its_failures_and_only_its_last_snooze(harnes
     let attempts: Vec<_> = record.attempts.iter().map(|row| (row.number, row.is_snooze())).collect();
     ensure_eq!(attempts, [(2, false), (5, false), (8, true)], "its attempts");
     ensure_eq!((record.status, record.retry_count), (Status::Retrying, 2), "its state");
+    Ok(())
+}
+
+pub(super) async fn a_claim_counts_the_snoozes_but_not_the_failures(harness: &Harness) -> CaseResult {
+    harness.send_one(TARGET).await?;
+
+    let mut counts = Vec::new();
+    for is_snooze in [false, true, true, false, true, false] {
+        let Claimed { claim, snoozes, .. } = harness.take_one(TARGET).await?;
+        counts.push(snoozes);
+        let lease = harness.lease(claim.message, claim.attempt).await?;
+        let nack = Nack { snooze: is_snooze, ..snooze(SECOND) };
+        harness.settle_lease(lease.nack(nack, &RetryPolicy::default(), 5, harness.now(), |_| 0)).await?;
+        harness.advance(SECOND).await?;
+    }
+
+    ensure_eq!(counts, [0, 0, 1, 2, 2, 3], "the snoozes of each lease");
+    ensure_eq!(harness.claim_one(TARGET).await?.snoozes, 3, "the snoozes of a node's claim");
+    Ok(())
+}
+
+pub(super) async fn neither_a_release_nor_a_replay_changes_the_count_of_snoozes(
+    harness: &Harness,
+) -> CaseResult {
+    let id = harness.send_one(TARGET).await?;
+    take_and_nack(harness, Duration::ZERO, snooze(SECOND)).await?;
+    harness.advance(SECOND).await?;
+
+    let claim = harness.take_one(TARGET).await?.claim;
+    let release = harness.lease(id, claim.attempt).await?.release(harness.now());
+    ensure!(harness.settle_lease(release).await?, "the release had no effect");
+    take_and_nack(harness, Duration::ZERO, Nack { reject: true, ..Nack::default() }).await?;
+    ensure_eq!(harness.status(id).await?, Status::DeadLetter, "its status");
+    harness.store.replay(id, harness.deadline()).await?;
+
+    ensure_eq!(harness.take_one(TARGET).await?.snoozes, 1, "its snoozes");
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! `POST /services/{name}/receive`.
 
 use std::borrow::Cow;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -169,6 +170,7 @@ fn received_message(leased: &Claimed) -> Result<ReceivedMessage<'_>, serde_json:
         metadata: Cow::Borrowed(serde_json::from_str(metadata.as_deref().unwrap_or("{}"))?),
         created_at: *created_at,
         attempt: leased.claim.attempt,
+        snoozes: NonZeroU32::new(leased.snoozes),
         ordering_key: ordering_key.as_deref().map(Cow::Borrowed),
         tenant: leased.message.tenant().map(Cow::Borrowed),
         topic: publication.map(|(topic, _)| topic.as_str().into()),

@@ -422,6 +422,7 @@ fn dispatch_committed(inner: &Inner, batch: &mut Batch, started: Timestamp) {
                 claim,
                 message: row.message.to_message(),
                 retry_count: 0,
+                snoozes: 0,
                 last_error: None,
                 flow: inner.flow_index.flow(row.flow),
             });

@@ -107,7 +107,7 @@ impl Effects {
         if let Some(claim) = item.claim.as_ref().filter(|claim| claim.owner == node) {
             let message = item.message.to_message();
             let (claim, flow) = (claim.clone(), item.flow);
-            self.claimed.push(Claimed { claim, message, retry_count: 0, last_error: None, flow });
+            self.claimed.push(Claimed { claim, message, retry_count: 0, snoozes: 0, last_error: None, flow });
         }
     }
 

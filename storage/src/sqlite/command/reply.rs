@@ -30,6 +30,11 @@ pub struct GrantedClaim {
 }
 
 impl GrantedClaim {
+    /// Whether an earlier attempt has used no retry, as a snooze does not.
+    pub(in crate::sqlite) const fn may_have_snoozes(&self) -> bool {
+        self.attempt.saturating_sub(1) > self.retry_count
+    }
+
     /// The full claim, requested by `owner` in `term`.
     #[must_use]
     pub const fn claim(&self, owner: NodeId, term: u64) -> Claim {

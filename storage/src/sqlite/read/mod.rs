@@ -32,6 +32,7 @@ use sqlx::{ConnectOptions, SqliteConnection};
 use tokio::sync::{Notify, SetOnce, watch};
 
 use super::backup::{self, NeededHistory};
+use super::command::GrantedClaim;
 use super::damaged::DamagedMessages;
 use super::error::DbError;
 use super::record::with_attempts;
@@ -131,6 +132,19 @@ impl Reader {
         let connection = self.up_to_date_pool().await?.acquire().await;
         let mut connection = connection.map_err(DbError::sql("reading attempts"))?;
         attempts::find_last(&mut connection, ids).await
+    }
+
+    /// The number of snoozes of each granted message that has any. Reads nothing if none can have one.
+    pub(super) async fn snoozes(&self, granted: &[GrantedClaim]) -> Result<HashMap<MessageId, u32>, DbError> {
+        let ids: Vec<_> =
+            granted.iter().filter(|grant| grant.may_have_snoozes()).map(|grant| grant.message).collect();
+        if ids.is_empty() {
+            return Ok(HashMap::new());
+        }
+
+        let connection = self.up_to_date_pool().await?.acquire().await;
+        let mut connection = connection.map_err(DbError::sql("counting snoozes"))?;
+        attempts::count_snoozes(&mut connection, &ids).await
     }
 
     /// Those of the messages that exist and are intact, by id. Like [`Self::record`], this forces no commit.

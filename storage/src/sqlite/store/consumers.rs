@@ -45,19 +45,22 @@ impl Store {
         let inner = &self.inner;
         let ids: Vec<MessageId> = granted.iter().map(|grant| grant.message).collect();
         let mut messages = inner.ports.reader.messages(&ids).await?;
-        // A message never changes, so this node must catch up only if it lacks one.
-        if messages.len() < ids.len() {
+        // A message never changes, so this node must catch up only if it lacks one, or may lack a snooze.
+        if messages.len() < ids.len() || granted.iter().any(GrantedClaim::may_have_snoozes) {
             inner.ports.replicator.read_barrier(deadline).await.map_err(read_error)?;
             messages = inner.ports.reader.messages(&ids).await?;
         }
+        let snoozes = inner.ports.reader.snoozes(&granted).await?;
         let mut claimed = Vec::with_capacity(granted.len());
         let mut damaged = Vec::new();
         for grant in granted {
             let claim = grant.claim(NodeId::CONSUMER, 0);
             match messages.remove(&grant.message) {
-                Some(message) => {
-                    claimed.push(Claimed { retry_count: grant.retry_count, ..Claimed::new(claim, message) })
-                }
+                Some(message) => claimed.push(Claimed {
+                    retry_count: grant.retry_count,
+                    snoozes: snoozes.get(&grant.message).copied().unwrap_or_default(),
+                    ..Claimed::new(claim, message)
+                }),
                 None => damaged.push(self.postpone(claim)),
             }
         }

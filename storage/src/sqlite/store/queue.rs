@@ -71,6 +71,7 @@ impl Store {
         let owner = inner.ports.feed.node();
         let mut messages = pending.messages();
         let mut details = pending.details();
+        let snoozes = inner.ports.reader.snoozes(&granted).await?;
         let mut claimed = Vec::with_capacity(granted.len());
         let mut damaged = Vec::new();
         for grant in granted {
@@ -83,6 +84,7 @@ impl Store {
                         claim,
                         message,
                         retry_count: grant.retry_count,
+                        snoozes: snoozes.get(&grant.message).copied().unwrap_or_default(),
                         last_error,
                         flow,
                     });

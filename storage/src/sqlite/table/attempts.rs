@@ -76,6 +76,24 @@ pub(in crate::sqlite) async fn find_last(
     Ok(rows.iter().filter_map(|row| column::message_id(row, "id").ok().zip(read(row).ok())).collect())
 }
 
+/// The [number of snoozes](hub_core::port::Claimed::snoozes) of each message that has any.
+pub(in crate::sqlite) async fn count_snoozes(
+    connection: &mut SqliteConnection,
+    ids: &[MessageId],
+) -> Result<HashMap<MessageId, u32>, DbError> {
+    static SELECT: LazyLock<BulkStatement> = LazyLock::new(|| {
+        let head = format!(
+            "SELECT s.id AS id, s.number - (SELECT count(*) FROM attempts a WHERE a.id = s.id AND a.number < s.number) \
+             AS snoozes FROM attempts s WHERE s.error_class = '{}' AND s.id",
+            Attempt::SNOOZED
+        );
+        BulkStatement::in_list("counting snoozes", &head)
+    });
+
+    let rows = SELECT.fetch(connection, ids, bind_id).await?;
+    rows.iter().map(|row| Ok((column::message_id(row, "id")?, column::get(row, "snoozes")?))).collect()
+}
+
 fn bind(query: Query, id: MessageId, attempt: &Attempt) -> Query {
     let Attempt {
         number,

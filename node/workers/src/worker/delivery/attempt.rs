@@ -304,6 +304,7 @@ impl AttemptRunner {
         let delivery = Delivery {
             message: &claimed.message,
             attempt: claimed.claim.attempt,
+            snoozes: claimed.snoozes,
             service: &prepared.service,
             instance: &prepared.instance,
             now: self.shared.clock.moment(),

@@ -34,7 +34,7 @@ impl DirectDelivery for DirectSender {
         let now = self.clock.moment();
         let began = self.clock.instant();
         let context = message.traceparent.as_deref();
-        let delivery = Delivery { message, attempt: 1, service, instance, now, context };
+        let delivery = Delivery { message, attempt: 1, snoozes: 0, service, instance, now, context };
         let timeout = Duration::from_millis(u64::from(service.delivery.timeout_ms));
         let response = match delivery.to_call(timeout) {
             Some(call) => self.outbound.call(call).await,

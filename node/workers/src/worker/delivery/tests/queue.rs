@@ -224,6 +224,12 @@ fn claim(row: &mut Row, lease_end: Timestamp) -> Claimed {
     row.claim = Some(claim.clone());
     Claimed {
         retry_count: row.retry_count,
+        snoozes: row
+            .ends
+            .iter()
+            .filter_map(|end| end.attempt.as_ref())
+            .map(|one| u32::from(one.is_snooze()))
+            .sum(),
         last_error: last_error(row),
         ..Claimed::new(claim, row.message.clone())
     }

@@ -25,6 +25,30 @@ fn count_snoozes(row: &queue::Row) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_push_says_how_often_its_message_was_snoozed() {
+    let target = Target::start(|number| match number {
+        0 | 2 => Action::With(423, "hub-snooze", "1".to_owned()),
+        1 => Action::Status(500),
+        _ => Action::Status(200),
+    })
+    .await;
+    let harness = Harness::start(Options::default()).await;
+    harness.registry.send_modify(|state| state.formats = Formats::NEWEST);
+    harness.register(service("shop", &[&target.url]));
+
+    let id = harness.send(harness.message("shop"));
+    harness.wait_status(id, Status::Delivered).await;
+
+    let requests = target.requests();
+    let snoozes: Vec<_> = requests
+        .iter()
+        .map(|got| got.headers.get("hub-snoozes").map(|value| value.to_str().unwrap()))
+        .collect();
+    assert_eq!(snoozes, [None, Some("1"), Some("1"), Some("2")]);
+    harness.finish().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_message_can_be_snoozed_more_often_than_it_has_retries() {
     let (harness, row) = snooze_five_times(Formats::V0_6, Status::Delivered).await;
 
