@@ -21,4 +21,4 @@ pub(crate) use params::{
     Params, bad_field, bad_path, fingerprint, idempotency_key, message_id, one_of, request_id, service_name,
     transaction_id,
 };
-pub(crate) use tenant::without_tenants;
+pub(crate) use tenant::{tenant_of, without_tenants};

@@ -1,14 +1,25 @@
-//! Leaves the tenant out of a request's idempotency hash. An SDK adds it by itself to what a handler sends,
-//! so the repeat of a newer SDK must match the first request of an older one.
+//! The tenant in a request with an idempotency key. An SDK adds it by itself to what a handler sends, so a
+//! request without one repeats any other. So it is hashed and compared apart from the rest of the body.
 
 use std::borrow::Cow;
 
 use hub_core::json;
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 const NAME: &str = r#""tenant""#;
 /// More than any valid message, saga or transaction has.
 const MAX_MEMBERS: usize = 32;
+
+/// The member `tenant` of a message or a saga; `None` unless that is a string.
+pub(crate) fn tenant_of(body: &[u8]) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Body {
+        tenant: Option<String>,
+    }
+
+    serde_json::from_slice::<Body>(body).ok()?.tenant
+}
 
 /// The body without its member `tenant`, and without those of its `messages`. All other bytes stay.
 pub(crate) fn without_tenants(body: &[u8]) -> Cow<'_, [u8]> {

@@ -53,6 +53,7 @@ mod provider;
 mod rates;
 mod refusals;
 mod repeats;
+mod repeats_by_tenant;
 mod repeats_by_value;
 mod replies;
 mod reregistration;

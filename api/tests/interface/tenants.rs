@@ -23,17 +23,6 @@ async fn an_invalid_tenant_is_refused_with_its_field() {
 }
 
 #[tokio::test]
-async fn a_repeat_may_add_a_tenant() {
-    let harness = Harness::with_all_modes(|_| {}).await;
-    let mut message = json!({"target_service": "stock", "idempotency_key": "k"});
-    let first = harness.send("", message.clone()).await.expect(202).json();
-
-    message["tenant"] = json!("acme");
-
-    assert_eq!(harness.send("", message).await.expect(202).json()["id"], first["id"]);
-}
-
-#[tokio::test]
 async fn the_largest_flow_is_listed_first() {
     let harness = Harness::with_all_modes(|_| {}).await;
     for tenant in [None, Some("flood"), Some("flood")] {

@@ -24,8 +24,8 @@ impl NewMessage {
             max_retries,
             hold,
             ordering_key,
-            // These follow from the others, or from what the fingerprint leaves out, too: headers, the query
-            // and the tenant.
+            // These follow from the others, or from what the fingerprint leaves out, too: headers and the
+            // query. The caller compares the tenants.
             id: _,
             correlation_id: _,
             too_old_at: _,

@@ -70,6 +70,8 @@ pub enum KeyUse {
     SameBody,
     /// This message, whose body had this other fingerprint.
     OtherBody(MessageId, Fingerprint),
+    /// A message of another tenant. A store reports it as [`Self::OtherBody`].
+    OtherTenant,
 }
 
 impl KeyUse {

@@ -17,8 +17,8 @@ use hub_core::trace::from_request_headers;
 use hub_core::transaction::TransactionId;
 
 use super::attach::bind_to_transaction;
-use super::repeat::match_repeats;
-use crate::extract::{Caller, fingerprint, without_tenants};
+use super::repeat::{match_repeats, message_fingerprint};
+use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
@@ -244,7 +244,7 @@ impl<'a> Admission<'a> {
         message.idempotency = key.map(|key| IdempotencyKey {
             caller: self.caller.0.subject.clone(),
             key,
-            fingerprint: fingerprint(&without_tenants(text.as_bytes())),
+            fingerprint: message_fingerprint(text, message.tenant()),
         });
         if let Some(id) = message.transaction() {
             self.check_transaction(id, cache).await?;

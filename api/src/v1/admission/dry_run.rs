@@ -11,7 +11,7 @@ use hub_core::transaction::{Status, TransactionId};
 
 use super::Admission;
 use super::held_limit::held_refusals;
-use super::repeat::key_reused;
+use super::repeat::{key_reused, other_tenant};
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::transaction_lookup::{self, not_active};
@@ -65,6 +65,7 @@ impl<'a> DryRun<'a> {
         match self.stored_keys.get(&message.id) {
             Some(KeyUse::SameBody) => return Ok(()),
             Some(KeyUse::OtherBody(first, _)) => return Err(key_reused(*first)),
+            Some(KeyUse::OtherTenant) => return Err(other_tenant()),
             Some(KeyUse::Unused) | None => {}
         }
 

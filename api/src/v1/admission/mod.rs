@@ -23,3 +23,4 @@ pub(super) use admit::{Admission, AdmissionResult, CommitScope, LookupCache};
 pub(super) use attach::{accept_and_attach, attach, attach_accepted};
 pub(super) use dry_run::DryRun;
 pub(super) use rate_limit::{RateLimitDecision, check_rate_limits};
+pub(super) use repeat::require_same_tenant;

@@ -18,7 +18,8 @@ use super::input::SagaInput;
 use super::lookup::FoundSaga;
 use super::view::SagaView;
 use crate::extract::{
-    Caller, HalfClose, Params, fingerprint, idempotency_key, read_body, reject_preconditions, without_tenants,
+    Caller, HalfClose, Params, fingerprint, idempotency_key, read_body, reject_preconditions, tenant_of,
+    without_tenants,
 };
 use crate::hub::Hub;
 use crate::load::ShedClass;
@@ -26,7 +27,7 @@ use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
 use crate::prefix::PREFIX;
 use crate::problem::Problem;
 use crate::trace::Trace;
-use crate::v1::admission::{Admission, check_rate_limits, mark_replayed};
+use crate::v1::admission::{Admission, check_rate_limits, mark_replayed, require_same_tenant};
 use crate::v1::control::submit;
 use crate::v1::request_hash::RequestHash;
 use crate::v1::transaction_lookup::SCOPES;
@@ -77,6 +78,7 @@ pub(super) async fn start(
     let body = read_body(&hub, &headers, body, MAX_DEFINITION_BYTES, false).await?;
     let input = SagaInput::parse(&body.bytes)?;
     let hashed = without_tenants(&body.bytes);
+    let tenant = key.as_ref().and_then(|_| tenant_of(&body.bytes));
     let key = key.map(|key| (Arc::from(key), RequestHash::new(&hashed, fingerprint).to_store()));
     hub.shed(ShedClass::of(Priority::default()))?;
     let long_poll = LongPoll::begin(&hub, &caller, half_close, wait)?;
@@ -92,6 +94,7 @@ pub(super) async fn start(
         if !same_bodies.iter().any(|body| RequestHash::new(body, fingerprint).matches(first_key)) {
             return Err(Refused::KeyReused.into());
         }
+        require_same_tenant(tenant.as_deref(), tenant_of_saga(&first))?;
         drop(body);
         return respond(&hub, &caller, first, true, long_poll).await;
     }
@@ -119,7 +122,12 @@ pub(super) async fn start(
     let command = Command::Saga(SagaCommand::Start { id, definition, limits: hub.options.get().saga_limits });
     let found = FoundSaga::from_change(submit(&hub, hub.ids.request_id(), command, deadline).await??)?;
     let is_repeat = found.saga.id != id;
+    require_same_tenant(tenant.as_deref(), tenant_of_saga(&found))?;
     rate_limits.add_headers(respond(&hub, &caller, found, is_repeat, long_poll).await)
+}
+
+fn tenant_of_saga(found: &FoundSaga) -> Option<&str> {
+    found.saga.definition.templates().find_map(|template| template.tenant.as_deref())
 }
 
 /// The body with and without the default sender as its first field. The SDKs name it in a direct call, but

@@ -10,6 +10,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Json};
 use hub_core::control::{Command, TransactionCommand};
+use hub_core::error::code;
 use hub_core::hash::StableHash;
 use hub_core::message::NewMessage;
 use hub_core::port::Consistency;
@@ -21,14 +22,18 @@ use super::decide::{await_commit, propose};
 use super::input::TransactionInput;
 use super::parse::{self, admit_messages, check_participants};
 use super::view::{BegunView, DecidedView};
-use crate::extract::{Params, idempotency_key, read_optional_body, reject_preconditions, without_tenants};
+use crate::extract::{
+    Params, idempotency_key, read_optional_body, reject_preconditions, tenant_of, without_tenants,
+};
 use crate::hub::Hub;
 use crate::json;
 use crate::port_errors::read_problem;
 use crate::prefix::PREFIX;
 use crate::problem::Problem;
 use crate::trace::Trace;
-use crate::v1::admission::{Admission, CommitScope, accept_and_attach, check_rate_limits, mark_replayed};
+use crate::v1::admission::{
+    Admission, CommitScope, accept_and_attach, check_rate_limits, mark_replayed, require_same_tenant,
+};
 use crate::v1::control::{ChangeRequest, set_etag, submit};
 use crate::v1::request_hash::RequestHash;
 use crate::v1::transaction_lookup::{FoundTransaction, SCOPES};
@@ -115,18 +120,27 @@ pub(super) async fn begin(
             Some(found) => roll_back_after_rejection(&hub, &found.transaction, rejection).await?,
             None => return Err(rejection),
         };
+        require_same_tenants(&hub, &request.messages, &found.transaction, deadline).await?;
         return respond(&hub, found, next_step, true).await;
     }
 
     // Apply the rate limits, begin the transaction, and add its messages.
     let targets = messages.iter().map(|message| &message.target);
     let rate_limits = check_rate_limits(&hub, &change.caller, targets, true).await?;
+    let texts = request.messages.clone();
     let begin = Begin {
         requested_phase: next_step.filter(|_| messages.is_empty()),
         key,
         ..begin_command(&hub, &change, request)
     };
-    rate_limits.add_headers(run(&hub, &trace, begin, hash, messages, next_step, deadline).await)
+    let response = async {
+        let (found, is_repeat) = begin_once(&hub, begin, hash, deadline).await?;
+        if is_repeat {
+            require_same_tenants(&hub, &texts, &found.transaction, deadline).await?;
+        }
+        run(&hub, &trace, found, is_repeat, messages, next_step, deadline).await
+    };
+    rate_limits.add_headers(response.await)
 }
 
 fn is_one_shot(params: &mut Params) -> bool {
@@ -200,6 +214,31 @@ async fn begin_once(
     Ok((found, is_repeat))
 }
 
+/// Fails if a message of a repeated request has another tenant than in the first one, whose messages were the
+/// first to join the transaction.
+async fn require_same_tenants(
+    hub: &Hub,
+    messages: &[&str],
+    first: &Transaction,
+    deadline: Instant,
+) -> Result<(), Problem> {
+    let (tenants, ids): (Vec<_>, Vec<_>) = messages
+        .iter()
+        .zip(&first.messages)
+        .filter_map(|(text, id)| Some((tenant_of(text.as_bytes())?, *id)))
+        .unzip();
+    if ids.is_empty() {
+        return Ok(());
+    }
+
+    let read = hub.consumer_queue.statuses(&ids, Consistency::Linearizable, deadline);
+    let summaries = hub.store_call(deadline, read).await.map_err(read_problem)?;
+    tenants.iter().zip(summaries).try_for_each(|(tenant, summary)| {
+        let extras = summary.and_then(|summary| summary.extras);
+        require_same_tenant(Some(tenant), extras.as_ref().and_then(|extras| extras.tenant.as_deref()))
+    })
+}
+
 fn begin_command(hub: &Hub, change: &ChangeRequest, request: TransactionInput<'_>) -> Begin {
     let timeout = u32::try_from(hub.options.get().transaction_timeout.as_secs()).unwrap_or(u32::MAX);
     Begin {
@@ -216,14 +255,13 @@ fn begin_command(hub: &Hub, change: &ChangeRequest, request: TransactionInput<'_
 async fn run(
     hub: &Hub,
     trace: &Trace,
-    begin: Begin,
-    hash: RequestHash<u64>,
+    mut found: FoundTransaction,
+    is_repeat: bool,
     messages: Vec<NewMessage>,
     next_step: Option<RequestedPhase>,
     deadline: Instant,
 ) -> Result<Response, Problem> {
-    let has_key = begin.key.is_some();
-    let (mut found, is_repeat) = begin_once(hub, begin, hash, deadline).await?;
+    let has_key = found.transaction.key.is_some();
     let id = found.transaction.id;
     if let (Some(tracer), Some(span)) = (&hub.tracer, &trace.span) {
         tracer.begin_transaction(id.0.as_u128(), &**span);
@@ -236,6 +274,8 @@ async fn run(
             Err(problem) if has_key && problem.is_transient() => {
                 return Err(problem.transaction(&found.transaction));
             }
+            // The request of another tenant has stored its messages first, and goes on with the transaction.
+            Err(problem) if has_key && problem.code() == code::KEY_REUSED => return Err(problem),
             Err(problem) => roll_back_after_rejection(hub, &found.transaction, problem).await?,
         };
     }
