@@ -136,7 +136,7 @@ pub struct Body<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::MessageStatus>)]
     message_status: Option<&'static str>,
-    /// The result for each message of an atomic batch.
+    /// The result for each message of a batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<Object>>)]
     results: Option<&'a RawValue>,
@@ -339,7 +339,7 @@ impl Problem {
         self
     }
 
-    /// The result for each message of an atomic batch.
+    /// The result for each message of a batch.
     #[must_use]
     pub fn results(mut self, results: Box<RawValue>) -> Self {
         self.extensions().results = Some(results);
@@ -414,7 +414,7 @@ impl Problem {
         self.extensions.as_ref()?.sender.as_ref()
     }
 
-    /// Adds the problems of the messages for which an atomic batch is refused.
+    /// Adds the problems of the messages that a batch has refused.
     pub(crate) fn with_item_problems(mut self, problems: Vec<Self>) -> Self {
         self.extensions().item_problems = problems;
         self

@@ -85,7 +85,8 @@ public class ClientTest {
 
     static void aRefusedItemOfABatchIsAProblem() throws Exception {
         var batch = new BatchInput().messages(List.of(message(pullService("batch")), message("nobody")));
-        var results = MESSAGES.sendMessages(APISendMessagesRequest.newBuilder().batchInput(batch).build()).getResults();
+        var request = APISendMessagesRequest.newBuilder().batchInput(batch).atomic(false).build();
+        var results = MESSAGES.sendMessages(request).getResults();
 
         expect(AcceptedView.class, results.get(0).getActualInstance().getClass());
         expect(APIProblem.class, results.get(1).getActualInstance().getClass());

@@ -87,7 +87,11 @@ func TestAJobStartsOrIsPreviewed(t *testing.T) {
 
 func TestARefusedItemOfABatchIsAProblem(t *testing.T) {
 	batch := BatchInput{Messages: []MessageInput{message(pullService("batch")), message("nobody")}}
-	results := must(hub.MessagesAPI.SendMessages(ctx).BatchInput(batch).Execute()).Results
+	_, response, err := hub.MessagesAPI.SendMessages(ctx).BatchInput(batch).Execute()
+	expect(t, true, err != nil)
+	expect(t, 422, response.StatusCode)
+
+	results := must(hub.MessagesAPI.SendMessages(ctx).BatchInput(batch).Atomic(false).Execute()).Results
 
 	expect(t, MESSAGESTATUS_PENDING, results[0].AcceptedView.GetStatus())
 	expect(t, true, results[1].Problem != nil)

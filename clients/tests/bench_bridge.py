@@ -48,7 +48,8 @@ def hub_rates(server, length):
 
     def send(first):
         batch = {"messages": [message] * min(SEND_BATCH, length - first)}
-        return sum("id" in result for result in hub.call("POST", "/messages/batch", batch)["results"])
+        results = hub.call("POST", "/messages/batch?atomic=false", batch)["results"]
+        return sum("id" in result for result in results)
 
     def consume(_):
         count = 0

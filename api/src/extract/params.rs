@@ -83,12 +83,17 @@ impl Params {
 
     /// Takes a flag: `true`, `false`, or the bare name.
     pub(crate) fn flag(&mut self, name: &str) -> bool {
-        let Some(at) = self.pairs.iter().position(|(key, _)| key == name) else { return false };
+        self.optional_flag(name).unwrap_or(false)
+    }
+
+    /// Like [`Self::flag`]; `None` if it is absent.
+    pub(crate) fn optional_flag(&mut self, name: &str) -> Option<bool> {
+        let at = self.pairs.iter().position(|(key, _)| key == name)?;
         if self.pairs.get(at).is_some_and(|(_, value)| value.is_empty()) {
             self.pairs.swap_remove(at);
-            return true;
+            return Some(true);
         }
-        self.parsed(name, "true or false").unwrap_or(false)
+        self.parsed(name, "true or false")
     }
 
     /// Takes `consistency`.

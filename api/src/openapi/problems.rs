@@ -135,7 +135,9 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
             &[BODY, STORE_WRITE, SEND, TRANSACTION, JOIN, &[code::MESSAGE_CONFLICT, code::NO_MESSAGE]],
         ),
         "reportRelay" => (Some(SENDERS), &[BODY]),
-        "sendMessages" => (Some(SENDERS), &[BODY, STORE_WRITE, SEND, &[code::BATCH_REFUSED]]),
+        "sendMessages" => {
+            (Some(SENDERS), &[BODY, STORE_WRITE, SEND, &[code::BATCH_REFUSED, code::BATCH_INCOMPLETE]])
+        }
         "getMessage" | "getDeadLetter" => (Some(READERS), &[STORE, &[code::NO_MESSAGE]]),
         "listMessages" | "getTimeline" | "listDeadLetters" | "groupDeadLetters" => (Some(READERS), &[STORE]),
         "cancelMessage" | "confirmMessage" | "discardMessage" => {

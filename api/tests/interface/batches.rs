@@ -30,8 +30,9 @@ async fn one_bad_message_does_not_spoil_the_rest() {
     let rig = harness().await;
     let messages =
         [item("stock"), item("nobody"), json!(7), item("full"), json!({"content": 1}), item("stock")];
-    let response = rig.call(Call::post(BATCH).admin().json(&json!({"messages": messages}))).await.expect(200);
-    let results = response.json();
+    let response = rig.call(Call::post(BATCH).admin().json(&json!({"messages": messages}))).await.expect(422);
+    let results = response.rejected(code::BATCH_INCOMPLETE).json();
+    assert!(results["detail"].as_str().unwrap().starts_with("accepted 2 of 6 messages"), "{results}");
     assert_eq!(codes(&results), ["ok", "HUB-1202", "HUB-1003", "HUB-1206", "HUB-1003", "ok"]);
     assert_eq!(results["results"][4]["errors"].as_array().unwrap().len(), 2);
     assert_eq!(results["results"][5]["status"], "pending");
@@ -39,14 +40,42 @@ async fn one_bad_message_does_not_spoil_the_rest() {
 }
 
 #[tokio::test]
+async fn only_a_caller_that_reads_each_result_gets_200_for_a_refused_message() {
+    let rig = harness().await;
+    let plain = json!({"messages": [item("nobody")]});
+    let with_contexts = json!({"messages": [item("nobody")], "contexts": [{}]});
+
+    for (query, body, status) in
+        [("", &plain, 422), ("?atomic=false", &plain, 200), ("", &with_contexts, 200)]
+    {
+        let response = rig.call(Call::post(&format!("{BATCH}{query}")).admin().json(body)).await;
+        assert_eq!(codes(&response.expect(status).json()), ["HUB-1202"], "{query} {body}");
+    }
+}
+
+#[tokio::test]
+async fn a_repeat_of_an_incomplete_batch_adds_only_its_refused_messages() {
+    let rig = harness().await;
+    let body = json!({"messages": [item("stock"), item("late")]});
+    let call = || Call::post(BATCH).admin().header("idempotency-key", "k").json(&body);
+    let first = rig.call(call()).await.rejected(code::BATCH_INCOMPLETE).json();
+    rig.register("late").await;
+
+    let second = rig.call(call()).await.expect(200).json();
+
+    assert_eq!(second["results"][0]["id"], first["results"][0]["id"]);
+    assert_eq!(rig.fakes.store.taken.lock().len(), 2);
+}
+
+#[tokio::test]
 async fn lines() {
     let rig = harness().await;
     let body = format!("{}\n\n{{broken\n{}\r\n", item("stock"), item("stock"));
     let call = Call::post(BATCH).admin().header("content-type", "application/x-ndjson").body(body);
-    let response = rig.call(call).await.expect(200);
+    let response = rig.call(call).await.expect(422);
     assert_eq!(codes(&response.json()), ["ok", "HUB-1001", "ok"]);
     let call = Call::post(BATCH).admin().header("content-type", "application/x-ndjson").body("x\n");
-    let response = rig.call(call).await.expect(200);
+    let response = rig.call(call).await.expect(422);
     assert_eq!(codes(&response.json()), ["HUB-1001"]);
 }
 
@@ -83,7 +112,7 @@ async fn keys_of_items() {
     assert_eq!(again.json()["results"][1]["replayed"], true);
     let changed = json!({"messages": [item("full")]});
     let call = Call::post(BATCH).admin().header("idempotency-key", "k").json(&changed);
-    assert_eq!(codes(&rig.call(call).await.expect(200).json()), ["HUB-1204"]);
+    assert_eq!(codes(&rig.call(call).await.expect(422).json()), ["HUB-1204"]);
 }
 
 #[tokio::test]
@@ -135,5 +164,5 @@ async fn foreign_senders_are_refused_one_by_one() {
     own.as_object_mut().unwrap().remove("sender_service");
     let body = json!({"messages": [item("stock"), own]});
     let call = Call::post(BATCH).token(&token("clerk", &[Scope::MessagesSend])).json(&body);
-    assert_eq!(codes(&rig.call(call).await.expect(200).json()), ["HUB-1105", "ok"]);
+    assert_eq!(codes(&rig.call(call).await.expect(422).json()), ["HUB-1105", "ok"]);
 }

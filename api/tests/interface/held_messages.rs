@@ -53,7 +53,7 @@ async fn messages_join_a_transaction_on_every_way() {
     let sent = post(&rig, SEND, message_in(&id, 3)).await.expect(202).json();
     assert_eq!(sent["status"], "held");
     let batch = json!({"messages": [message_in(&id, 4), message(5), message_in(&json!("x"), 6)]});
-    let results = post(&rig, &format!("{SEND}/batch"), batch).await.expect(200).json()["results"].clone();
+    let results = post(&rig, &format!("{SEND}/batch"), batch).await.expect(422).json()["results"].clone();
     assert_eq!(
         (&results[0]["status"], &results[1]["status"], &results[2]["status"]),
         (&json!("held"), &json!("pending"), &json!(422))
@@ -95,7 +95,7 @@ async fn a_message_for_an_ended_transaction_is_never_delivered() {
         .rejected(code::TRANSACTION_NOT_ACTIVE);
     let batch = json!({"messages": [message_in(&id, 3), message(4)]});
     let results =
-        post(&rig, &format!("{SEND}/batch"), batch.clone()).await.expect(200).json()["results"].clone();
+        post(&rig, &format!("{SEND}/batch"), batch.clone()).await.expect(422).json()["results"].clone();
     assert_eq!((&results[0]["status"], &results[1]["status"]), (&json!(409), &json!("pending")));
     assert_eq!(stored(&rig), [dropped(), dropped(), dropped(), (Status::Pending, None)]);
     let atomic = post(&rig, &format!("{SEND}/batch?atomic=true"), batch).await.expect(422);
@@ -347,7 +347,7 @@ async fn each_message_of_a_held_batch_waits_for_its_own_decision() {
     held["check"] = json!({"path": "/check"});
     let batch = json!({"messages": [held, held, message(2)]});
     let results =
-        post(&rig, "/api/v1/messages/batch?hold=true", batch).await.expect(200).json()["results"].take();
+        post(&rig, "/api/v1/messages/batch?hold=true", batch).await.expect(422).json()["results"].take();
     assert_eq!(results[2]["errors"][0]["pointer"], "/check");
     post(&rig, &format!("{SEND}/{}/confirm", results[0]["id"].as_str().unwrap()), json!({}))
         .await

@@ -28,7 +28,9 @@ fn assert_truncated(problem: &Value) {
 #[tokio::test]
 async fn a_batch_lists_the_first_errors_of_each_message() {
     let harness = Harness::new();
-    for (query, count, status) in [("", 1_000, 200), ("?atomic=true", 100, 422)] {
+    for (query, count, status) in
+        [("", 1_000, 422), ("?atomic=false", 1_000, 200), ("?atomic=true", 100, 422)]
+    {
         let body = list("messages", &unknown(1_400), count);
         let response =
             harness.raw(Call::post(&format!("{BATCH}{query}")).admin().text(body)).await.expect(status);

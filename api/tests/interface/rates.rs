@@ -124,7 +124,7 @@ async fn what_is_refused_for_itself_costs_nothing_and_a_repeat_costs_one() {
 #[tokio::test]
 async fn a_batch_of_n_costs_n() {
     let rig = harness(5, 0).await;
-    let taken = rig.batch("", &[("stock", 2), ("nobody", 7), ("story", 1)]).await.expect(200);
+    let taken = rig.batch("", &[("stock", 2), ("nobody", 7), ("story", 1)]).await.expect(422);
     assert_eq!(taken.header("ratelimit"), Some(r#""caller";r=2;t=1"#), "bad messages cost nothing");
     let refused = rig.batch("", &[("stock", 3)]).await.expect(429).rejected(code::RATE_LIMITED);
     assert_eq!(refused.json()["retry_after_ms"], 200);
@@ -136,7 +136,7 @@ async fn a_batch_of_n_costs_n() {
 async fn in_a_batch_a_target_refuses_its_own_messages() {
     let rig = harness(9, 3).await;
     rig.send_to("shop", "story").await.expect(202);
-    let response = rig.batch("", &[("stock", 2), ("story", 3), ("stock", 1)]).await.expect(200);
+    let response = rig.batch("", &[("stock", 2), ("story", 3), ("stock", 1)]).await.expect(422);
     assert_eq!(codes(&response), ["ok", "ok", "HUB-1210", "HUB-1210", "HUB-1210", "ok"]);
     assert_eq!(response.json()["results"][2]["retry_after_ms"], 334);
     assert_eq!(response.header("ratelimit"), Some(r#""caller";r=5;t=1, "target";r=0;t=1"#), "the scarcest");

@@ -67,7 +67,7 @@ async fn a_forged_token_and_one_without_rights_name_nobody_and_raise_no_warning(
 
 #[tokio::test]
 async fn each_refused_message_of_a_batch_counts_under_its_own_sender_and_code() {
-    for (query, status) in [("", 200), ("?atomic=true", 422)] {
+    for (query, status) in [("", 422), ("?atomic=false", 200), ("?atomic=true", 422)] {
         let harness = Harness::with_stock().await;
         let batch = json!([message("stok"), message("stock"), message("stok")]);
 

@@ -226,8 +226,10 @@ async fn messages(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
     api.expect_status(409, delete.clone(), url, &path, None).await?;
     api.expect_status(200, delete, url, &format!("{path}/content"), None).await?;
     let batch = json!({"messages": [message(name), {"target_service": "x"}, message("nobody")]});
-    let results = api.expect_status(200, post, url, "/api/v1/messages/batch", Some(batch)).await?;
-    ensure!(results["results"].as_array().map(Vec::len) == Some(3), "{results}");
+    for (status, path) in [(422, "/api/v1/messages/batch"), (200, "/api/v1/messages/batch?atomic=false")] {
+        let results = api.expect_status(status, post.clone(), url, path, Some(batch.clone())).await?;
+        ensure!(results["results"].as_array().map(Vec::len) == Some(3), "{results}");
+    }
     Ok(())
 }
 

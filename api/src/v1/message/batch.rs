@@ -42,7 +42,8 @@ pub struct BatchInput {
     /// The messages; by default at most 1,000 and 16 MiB.
     #[schema(max_items = 1000)]
     pub messages: Vec<MessageInput>,
-    /// One for each message, in the same order.
+    /// One for each message, in the same order. With them, the answer is 200 even if messages are refused,
+    /// unless the batch is atomic.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(max_items = 1000)]
     pub contexts: Option<Vec<MessageContext>>,
@@ -50,10 +51,13 @@ pub struct BatchInput {
 
 /// Send several messages
 ///
-/// Each message is accepted or refused on its own, and the answer is 200 even if all fail. With
-/// `atomic=true`, all are accepted or none. Each message counts under the rate limits. If the caller exceeds
-/// its limit, the whole batch is refused (429); if a target's limit is exceeded, only the messages for that
-/// target. With an `Idempotency-Key`, message `i` has the key `{key}#{i}`, unless it brings its own.
+/// Each message is accepted or refused on its own. If any is refused, the answer is 422 with `HUB-1215`,
+/// whose `results` say which are accepted. A caller that reads each result can ask for 200 instead, with
+/// `atomic=false` or with `contexts`. With `atomic=true`, all are accepted or none.
+///
+/// Each message counts under the rate limits. If the caller exceeds its limit, the whole batch is refused
+/// (429); if a target's limit is exceeded, only the messages for that target. With an `Idempotency-Key`,
+/// message `i` has the key `{key}#{i}`, unless it brings its own.
 ///
 /// A batch in which any message has an `ordering_key` is always atomic, and the order of its list counts.
 #[utoipa::path(
@@ -62,7 +66,7 @@ pub struct BatchInput {
     operation_id = "sendMessages",
     tag = "messages",
     params(
-        ("atomic" = Option<bool>, Query, description = "All or none; the whole request has at most 4 MiB."),
+        ("atomic" = Option<bool>, Query, description = "`true`: all or none; the whole request has at most 4 MiB. `false`: the answer is 200 even if messages are refused."),
         ("allow_unregistered" = Option<bool>, Query, description = "Accept messages for unregistered targets; they wait until the target registers."),
         ("hold" = Option<bool>, Query, description = "Hold each message until its sender confirms or discards it. Each needs `check`."),
         ("dry_run" = Option<bool>, Query, description = "Check the messages, but store nothing. If the hub would refuse any, the answer is 422 with `results`. They count under the rate limits."),
@@ -77,7 +81,7 @@ pub struct BatchInput {
     ),
     responses((
         status = 200,
-        description = "The result for each message, in the order of the request.",
+        description = "The result for each message, in the order of the request. Only with `atomic=false` or `contexts` can one be a problem.",
         body = BatchView,
         headers(
             ("Idempotent-Replayed" = Option<String>, description = "`true` when an earlier request with the same key had sent them all."),
@@ -100,7 +104,8 @@ pub(super) async fn send_batch(
 ) -> Result<Response, Problem> {
     // Read the request, and split it into messages.
     caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
-    let mut atomic = params.flag("atomic");
+    let atomic_param = params.optional_flag("atomic");
+    let mut atomic = atomic_param == Some(true);
     let waits = params.text("wait").is_some();
     let allow_unregistered = params.flag("allow_unregistered");
     let scope = if params.flag("hold") { CommitScope::Hold } else { CommitScope::Immediate };
@@ -176,7 +181,12 @@ pub(super) async fn send_batch(
         if atomic && outcomes.iter().any(Result::is_err) {
             return Err(rejected_batch(&hub, &outcomes));
         }
-        Ok(batch_response(&hub, outcomes))
+        count_outcomes(&hub, &outcomes);
+        let reads_each_result = atomic_param.is_some() || !contexts.is_empty();
+        if !reads_each_result && outcomes.iter().any(Result::is_err) {
+            return Err(incomplete_batch(&outcomes));
+        }
+        Ok(batch_response(outcomes))
     }))
 }
 
@@ -328,8 +338,22 @@ fn rejected_batch<T>(hub: &Hub, outcomes: &[Result<T, Problem>]) -> Problem {
             Problem::new(code::BATCH_REFUSED, "nothing was stored; `results` has the problem of each message")
         }
     };
-    let problem = problem.with_item_problems(causes.into_iter().cloned().collect());
-    match serde_json::to_string(&results).and_then(RawValue::from_string) {
+    with_results(problem.with_item_problems(causes.into_iter().cloned().collect()), &results)
+}
+
+/// The problem of a batch of which some messages, or none, are accepted.
+fn incomplete_batch(outcomes: &[AcceptOutcome]) -> Problem {
+    let causes: Vec<_> = outcomes.iter().filter_map(|outcome| outcome.as_ref().err().cloned()).collect();
+    let (accepted, count) = (outcomes.len() - causes.len(), outcomes.len());
+    let detail =
+        format!("accepted {accepted} of {count} messages; `results` has the id or the problem of each");
+
+    let results: Vec<_> = outcomes.iter().map(batch_item).collect();
+    with_results(Problem::new(code::BATCH_INCOMPLETE, detail).with_item_problems(causes), &results)
+}
+
+fn with_results(problem: Problem, results: &[impl Serialize]) -> Problem {
+    match serde_json::to_string(results).and_then(RawValue::from_string) {
         Ok(results) => problem.results(results),
         Err(_) => problem,
     }
@@ -352,20 +376,26 @@ pub struct BatchView<'a> {
     pub results: Vec<BatchItem<'a>>,
 }
 
-fn batch_response(hub: &Hub, outcomes: Vec<AcceptOutcome>) -> Response {
-    let replayed =
-        outcomes.iter().filter(|outcome| matches!(outcome, Ok(accepted) if accepted.replayed)).count();
+fn is_repeat(outcome: &AcceptOutcome) -> bool {
+    outcome.as_ref().is_ok_and(|accepted| accepted.replayed)
+}
+
+fn count_outcomes(hub: &Hub, outcomes: &[AcceptOutcome]) {
+    let replayed = outcomes.iter().filter(|outcome| is_repeat(outcome)).count();
     let accepted = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
     hub.metrics.accepted.inc_by((accepted - replayed) as u64);
     hub.metrics.replayed.inc_by(replayed as u64);
     hub.metrics.refused.inc_by((outcomes.len() - accepted) as u64);
+}
+
+fn batch_response(outcomes: Vec<AcceptOutcome>) -> Response {
     let results = outcomes.iter().map(batch_item).collect();
     let Ok(bytes) = serde_json::to_vec(&BatchView { results }) else {
         return Problem::internal().into_response();
     };
     let mut response = Response::new(Body::from(bytes));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    if replayed > 0 && replayed == outcomes.len() {
+    if !outcomes.is_empty() && outcomes.iter().all(is_repeat) {
         mark_replayed(&mut response);
     }
     response.extensions_mut().insert(ItemProblems(outcomes.into_iter().filter_map(Result::err).collect()));

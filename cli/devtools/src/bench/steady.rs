@@ -240,7 +240,7 @@ pub(super) fn clients(harness: &Harness, options: &SteadyOptions) -> Result<Vec<
         | Operation::ReadBack => "/api/v1/messages".to_owned(),
         Operation::Reply => "/api/v1/messages?wait=10".to_owned(),
         Operation::Saga => "/api/v1/sagas?wait=10".to_owned(),
-        Operation::Batch(_) | Operation::PulledBatch(_) => "/api/v1/messages/batch".to_owned(),
+        Operation::Batch(_) | Operation::PulledBatch(_) => "/api/v1/messages/batch?atomic=false".to_owned(),
         Operation::Control => "/api/v1/services/register".to_owned(),
         Operation::Reads { stale } => {
             let target = harness.targets.first().map(String::as_str).unwrap_or_default();

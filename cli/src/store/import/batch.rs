@@ -51,7 +51,7 @@ pub(super) async fn send(
     let invalid = |source| Error::Answer { source };
     let body = serde_json::to_string(&BatchRequest { messages: rows.iter().map(message).collect() })
         .map_err(invalid)?;
-    let path = format!("/api/v1/messages/batch?allow_unregistered={allow_unregistered}");
+    let path = format!("/api/v1/messages/batch?atomic=false&allow_unregistered={allow_unregistered}");
     let BatchResponse { results } = client.send(Call::post(path).json(body)).await?.json()?;
     if results.len() != rows.len() {
         return Err(invalid(serde::de::Error::invalid_length(results.len(), &"one result for each message")));
