@@ -227,7 +227,13 @@ impl Consensus {
         snapshot: Snapshot,
     ) -> BoxFuture<'static, Result<SnapshotResponse<C>, Fatal<C>>> {
         let raft = self.0.clone();
-        async move { raft.install_full_snapshot(vote, snapshot).await }.boxed()
+        async move {
+            if let Some(end) = snapshot.meta.last_log_id {
+                truncate_higher_terms(&raft, vote, end).await?;
+            }
+            raft.install_full_snapshot(vote, snapshot).await
+        }
+        .boxed()
     }
 
     /// Stores what the state machine has applied. The error says why not.
@@ -243,4 +249,21 @@ impl Consensus {
     pub(crate) fn shutdown(&self) -> BoxFuture<'_, Result<(), String>> {
         async move { self.0.shutdown().await.map_err(|error| error.to_string()) }.boxed()
     }
+}
+
+/// Truncates the entries before the `end` of a snapshot that have a higher term than it. They were never
+/// committed. openraft 0.10.2 keeps them if the log ends before the snapshot, and the log then refuses the
+/// entries that follow the snapshot. Its commit `da57e448e` makes this function needless.
+async fn truncate_higher_terms(raft: &Raft<C, Adapter>, vote: Vote, end: LogId) -> Result<(), Fatal<C>> {
+    let first = raft.with_raft_state(move |state| {
+        let last = state.log_ids.last()?.index().min(end.index());
+        (0..=last).rev().take_while(|index| state.log_ids.get(*index) > Some(end)).last()
+    });
+    let Some(first) = first.await? else { return Ok(()) };
+
+    // A follower truncates its log where the leader's previous entry differs, and so refuses this request.
+    let prev_log_id = Some(LogId::new(*end.committed_leader_id(), first));
+    let request = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
+    let mut responses = raft.stream_append(futures::stream::iter([request])).boxed();
+    responses.next().await.transpose().map(drop)
 }

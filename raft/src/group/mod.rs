@@ -19,6 +19,8 @@ mod read;
 mod replicas;
 mod shutdown;
 #[cfg(test)]
+mod snapshot_tests;
+#[cfg(test)]
 mod stuck_follower_tests;
 mod transfer;
 mod vote_hold;
