@@ -123,13 +123,16 @@ const DETECTION_LAG: Duration = Duration::from_secs(5);
 
 /// Members that a newcomer has replaced: a node whose data folder was emptied comes back as a new member at
 /// the old address. Only one of the two votes: the old member until the newcomer has caught up, and then the
-/// newcomer. A member that joined before the silence and moved to the silent member's address replaces
-/// nobody.
+/// newcomer. An earlier member that has moved to the silent member's address replaces nobody.
 #[must_use]
 pub fn superseded(view: AddressView<'_>) -> BTreeSet<u64> {
     let AddressView { members, reachable, voters, displaced, joined } = view;
     let is_there = |old: &u64, silent: Duration, address: &String| {
-        let came = |id: &u64| joined.get(id).is_some_and(|joined| *joined <= silent + DETECTION_LAG);
+        // A new leader does not know when the silence began. But the newest member is a newcomer in any case.
+        let came = |id: &u64| {
+            members.keys().next_back() == Some(id)
+                || joined.get(id).is_some_and(|joined| *joined <= silent + DETECTION_LAG)
+        };
         let newer =
             reachable.range(old + 1..).filter(|(id, other)| *other == address && members.contains_key(id));
         newer.map(|(id, _)| id).any(|id| !voters.contains(id) || !voters.contains(old) && came(id))
@@ -313,5 +316,19 @@ mod tests {
         assert_eq!(found(&[9], &[(1, 1), (2, 2), (7, 3)], &[1, 2, 9]), [0; 0], "an older one replaces none");
         assert_eq!(found(&[1], &[(2, 1), (9, 3)], &[1, 2, 9]), [0; 0], "another voter has moved there");
         assert_eq!(found(&[1], &[(2, 1), (9, 3)], &[2, 3, 9]), [0; 0], "the same, and another took its vote");
+    }
+
+    #[test]
+    fn a_new_leader_finds_the_member_whose_vote_the_newcomer_took_under_its_predecessor() {
+        let members = [(1, 1), (2, 2), (3, 3), (4, 3)].map(|(id, at)| (id, address(at))).into();
+        let view = AddressView {
+            members: &members,
+            reachable: &[(2, address(2)), (4, address(3))].into(),
+            voters: &[1, 2, 4].into(),
+            displaced: &[(3, Duration::from_secs(10))].into(),
+            joined: &[(4, Duration::from_secs(30))].into(),
+        };
+
+        assert_eq!(superseded(view), [3].into());
     }
 }
