@@ -54,6 +54,7 @@ mod tests {
         let released = [
             0xe151_7f76, 0x6be4_c9b6, 0x120c_afc9, 0x88b2_67ff, 0xf59c_14b5, 0x8aa3_fcac, 0xb806_a6df, 0x1873_ec4c,
             0x63de_535c, 0x17a6_09c3, 0xcc5e_5138, 0xfe8e_401c, 0xb70f_75af, 0x9e17_ab97, 0x94e7_f15f, 0x9be9_98d4,
+            0x65f0_607d, 0x518e_e6c4, 0xbabf_908c,
         ];
         assert_checksums(MIGRATIONS.iter(), &released);
     }

@@ -9,7 +9,8 @@ use crate::migration::tests::{assert_allows_the_last_release, assert_checksums, 
 
 /// The folders in `tests/golden`, each with the `user_version` of its schema. Each release adds its schema
 /// there.
-const RELEASES: [(&str, i64); 5] = [("0.1.0", 4), ("0.2.0", 4), ("0.3.0", 5), ("0.4.0", 6), ("0.5.0", 7)];
+const RELEASES: [(&str, i64); 6] =
+    [("0.1.0", 4), ("0.2.0", 4), ("0.3.0", 5), ("0.4.0", 6), ("0.5.0", 7), ("0.6.0", 7)];
 
 /// One row for each table, column and index. Columns are in the order in which they were added, which does
 /// not matter.
@@ -72,6 +73,7 @@ fn released_migrations_are_unchanged() {
     let released = [
         0x6653_c6d0, 0xd8f6_2bf3, 0x1d6b_abc6, 0xd745_1b21, 0x29b4_9a94, 0xa833_83f8,
         0x3fbe_f0c6, 0xb8f8_4375, 0xa935_a5bc, 0xf83a_fe2c, 0xc286_325b, 0x677b_db47,
+        0x8bf5_ff36,
     ];
     assert_checksums(all(), &released);
 }

@@ -11,7 +11,8 @@ use super::ordering::deliver_head;
 use super::setup::unprivileged_user;
 
 /// The folders in `tests/golden`, each with the number of migrations that its schema has.
-const RELEASES: [(&str, i64); 5] = [("0.1.0", 9), ("0.2.0", 9), ("0.3.0", 13), ("0.4.0", 16), ("0.5.0", 16)];
+const RELEASES: [(&str, i64); 6] =
+    [("0.1.0", 9), ("0.2.0", 9), ("0.3.0", 13), ("0.4.0", 16), ("0.5.0", 16), ("0.6.0", 19)];
 const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1].0;
 /// How many migrations a version up to 0.5 may have applied without a record.
 const UNRECORDED: i64 = 16;
