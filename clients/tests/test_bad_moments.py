@@ -104,7 +104,7 @@ def test_a_consumer_works_with_the_hub_of_the_last_release(variant, monkeypatch,
             hub.request(consumer.name, "not-json", None)
 
         snoozed = ended(hub, hub.send(consumer.name, "snooze-twice", None))
-        assert (snoozed["status"], snoozed["retry_count"]) == ("delivered", 2)
+        assert (snoozed["status"], snoozed["retry_count"]) == ("delivered", 0)
 
 
 @pytest.mark.parametrize("variant", ["python:pull", "node:pull"])

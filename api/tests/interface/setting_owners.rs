@@ -10,10 +10,9 @@ use crate::services::register;
 const REGISTER: &str = "/api/v1/services/register";
 const STOCK: &str = "/api/v1/services/stock";
 
-/// A cluster that records owners, in which `stock` has registered these settings.
+/// A cluster in which `stock` has registered these settings.
 async fn with_stock(mut settings: Value) -> Harness {
     let harness = Harness::new();
-    harness.call(Call::post("/api/v1/cluster/upgrade/finish").admin()).await.expect(200);
 
     settings["name"] = json!("stock");
     register(&harness, settings).await.expect(201);

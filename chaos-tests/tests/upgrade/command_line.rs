@@ -6,20 +6,19 @@ use std::process::Output;
 
 use anyhow::{Context, ensure};
 use hub_chaos_tests::cluster::{Cluster, RestEndpoint as _};
-use hub_chaos_tests::node::Node;
 use hub_chaos_tests::test_dir::TestDir;
-use hub_chaos_tests::{program, scenario, shim};
+use hub_chaos_tests::{program, scenario};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::harness::finish;
+use crate::harness::{Founder, finish, nodes};
 
 const MANIFEST: &str = "services: {stock: {url: 'http://127.0.0.1:1', retry: {max_retries: 3}}}";
 
 #[test]
 fn the_released_command_line_manages_a_service_on_this_version() -> anyhow::Result<()> {
     scenario::run_concurrently("released-command-line", async |dir| {
-        let cluster = single_node(dir, &program::message_hub()?).await?;
+        let cluster = single_node(dir, &program::message_hub()?, Founder::LastRelease).await?;
         manage(&CommandLine::new(dir, program::released()?)?, &cluster).await
     })
 }
@@ -27,15 +26,15 @@ fn the_released_command_line_manages_a_service_on_this_version() -> anyhow::Resu
 #[test]
 fn this_command_line_manages_a_service_on_the_released_version() -> anyhow::Result<()> {
     scenario::run_concurrently("released-node", async |dir| {
-        let cluster = single_node(dir, &program::released()?).await?;
+        let cluster = single_node(dir, &program::released()?, Founder::LastRelease).await?;
         manage(&CommandLine::new(dir, program::message_hub()?)?, &cluster).await
     })
 }
 
 #[test]
-fn released_settings_survive_a_registration_once_they_are_set_again() -> anyhow::Result<()> {
+fn settings_without_an_owner_survive_a_registration_once_they_are_set_again() -> anyhow::Result<()> {
     scenario::run_concurrently("claimed-settings", async |dir| {
-        let mut cluster = single_node(dir, &program::released()?).await?;
+        let mut cluster = single_node(dir, &program::released()?, Founder::Old("0.3.0")).await?;
         let commands = ["apply -f hub.yaml", "services limit stock --max-concurrency 2"];
         let old = CommandLine::new(dir, program::released()?)?;
         for command in commands {
@@ -86,10 +85,8 @@ async fn manage(line: &CommandLine, cluster: &Cluster) -> anyhow::Result<()> {
     line.expect(cluster, &[("/delivery/mode", json!("pull")), ("/retry/max_retries", json!(3))]).await
 }
 
-async fn single_node(dir: &TestDir, program: &Path) -> anyhow::Result<Cluster> {
-    let mut node = Node::new(1, &shim::compile(dir.path())?, dir.path(), &[])?;
-    node.set_program(program);
-    Cluster::from_nodes(vec![node]).await
+async fn single_node(dir: &TestDir, program: &Path, founder: Founder) -> anyhow::Result<Cluster> {
+    Cluster::from_nodes(nodes(dir, program, 1, founder, &[]).await?).await
 }
 
 /// One version's program, in a folder with a manifest and with the registration of a worker.

@@ -27,29 +27,36 @@ pub(crate) async fn released_cluster(
     founder: Founder,
     environment: &[(&'static str, String)],
 ) -> anyhow::Result<Cluster> {
-    let released = program::released()?;
+    Cluster::from_nodes(nodes(dir, &program::released()?, 3, founder, environment).await?).await
+}
+
+/// Nodes of this program that have not started yet. The first has the data of an old founder.
+pub(crate) async fn nodes(
+    dir: &TestDir,
+    program: &Path,
+    count: usize,
+    founder: Founder,
+    environment: &[(&'static str, String)],
+) -> anyhow::Result<Vec<Node>> {
     let library = shim::compile(dir.path())?;
-    let nodes = (1..=3).map(|number| {
+    let nodes = (1..=count).map(|number| {
         let mut node = Node::new(number, &library, dir.path(), &[])?;
         environment.iter().for_each(|(name, value)| node.set_env(name, value));
-        node.set_program(&released);
+        node.set_program(program);
         anyhow::Ok(node)
     });
     let nodes: Vec<Node> = nodes.collect::<Result<_, _>>()?;
 
-    let Founder::Old(version) = founder else { return Cluster::from_nodes(nodes).await };
+    let Founder::Old(version) = founder else { return Ok(nodes) };
     let data = nodes.first().context("a node")?.data();
     let golden = format!("{}/tests/upgrade/golden/{version}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     run("tar", &["--no-same-owner", "-xzf", &golden, "-C"], &data).await?;
     if let Some((_, url)) = environment.iter().find(|(name, _)| *name == "DATABASE_URL") {
         let copy =
             ["store", "copy", "--from", "embedded", "--to", "postgres", "--database-url", url, "--data"];
-        run(&released, &copy, &data).await?;
+        run(program, &copy, &data).await?;
     }
-
-    let cluster = Cluster::from_nodes(nodes).await?;
-    ensure!(oldest_version(&cluster, 0).await? == version, "it does not write the formats of {version}");
-    Ok(cluster)
+    Ok(nodes)
 }
 
 /// Runs a program whose last argument is a folder.

@@ -2,7 +2,7 @@
 
 mod command_line;
 mod files;
-mod from_0_1;
 mod harness;
+mod old_formats;
 mod rolling;
 mod snapshots;

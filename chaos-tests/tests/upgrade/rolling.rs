@@ -25,7 +25,7 @@ const LOAD: (usize, Duration) = (15, Duration::from_millis(200));
 const MESSAGES_PER_STEP: usize = 100;
 
 /// The formats with which both versions serve.
-const SHARED_FORMATS: &str = "0.5.0";
+const SHARED_FORMATS: &str = "0.6.0";
 
 #[test]
 fn an_upgrade_goes_both_ways_on_postgres() -> anyhow::Result<()> {
@@ -36,7 +36,7 @@ fn an_upgrade_goes_both_ways_on_postgres() -> anyhow::Result<()> {
 }
 
 #[test]
-fn an_upgrade_raises_the_formats_of_0_3_and_goes_both_ways() -> anyhow::Result<()> {
+fn an_upgrade_raises_the_formats_of_0_5_and_goes_both_ways() -> anyhow::Result<()> {
     scenario::run_concurrently("upgrade-0-3", async |dir| upgrade(dir, Founder::Old("0.3.0"), &[]).await)
 }
 
@@ -49,7 +49,7 @@ mod extended {
     }
 
     #[test]
-    fn an_upgrade_raises_the_formats_of_0_3_and_goes_both_ways_on_postgres() -> anyhow::Result<()> {
+    fn an_upgrade_raises_the_formats_of_0_5_and_goes_both_ways_on_postgres() -> anyhow::Result<()> {
         scenario::run_concurrently("upgrade-0-3-postgres", async |dir| {
             let servers = Backends::find(ServerSet::Postgres).await?;
             upgrade(dir, Founder::Old("0.3.0"), &servers.environment()).await
@@ -65,6 +65,9 @@ async fn upgrade(
     let old = program::released()?;
     let new = program::message_hub()?;
     let mut cluster = released_cluster(dir, founder, environment).await?;
+    if founder != Founder::LastRelease {
+        ensure!(oldest_version(&cluster, 0).await? == "0.5.0", "there are no formats to raise");
+    }
     let receiver = receiver(&cluster, Duration::ZERO).await?;
     let ledger = Arc::new(Ledger::default());
     let load = Load::paced(&cluster.client, cluster.urls()?, &TARGETS, LOAD, &ledger);
@@ -130,11 +133,11 @@ async fn work(cluster: &Cluster, node: usize, ledger: &Ledger) -> anyhow::Result
     replicas_agree(cluster).await
 }
 
-/// Makes the calls that need the formats of versions 0.3 to 0.5. A new `step` changes the service.
+/// Makes the calls that need the formats of versions 0.3 to 0.6. A new `step` changes the service.
 async fn use_released_features(cluster: &Cluster, node: usize, step: usize) -> anyhow::Result<()> {
     let message = |field: &str, value: Value| json!({ "target_service": TARGETS[0], "message_type": "t", "content": 1, field: value });
     let puller = json!({
-        "name": "puller", "version": step.to_string(), "delivery": { "mode": "pull", "ordering": "strict" },
+        "name": "puller", "version": step.to_string(), "delivery": { "mode": "pull", "ordering": "strict", "tenant_concurrency": 2 },
     });
 
     for (method, path, body) in [
