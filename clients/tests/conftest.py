@@ -13,7 +13,7 @@ from message_hub._warnings import warn_once
 from message_hub.testing import HubServer
 from postgres_server import postgres_server
 from relays import Outbox
-from support import create_database, pull_service, unique_name
+from support import ROOT, create_database, pull_service, run, unique_name
 
 
 @pytest.fixture(autouse=True)
@@ -37,6 +37,14 @@ def released_server():
         server = HubServer()
     with server:
         yield server
+
+
+@pytest.fixture(scope="module")
+def released_clients(tmp_path_factory):
+    """The folder `clients` of the last release."""
+    folder = tmp_path_factory.mktemp("released")
+    run("bash", "-o", "pipefail", "-c", 'bash .ci/released source clients | tar -x -C "$0"', folder, cwd=ROOT)
+    return folder / "clients"
 
 
 @pytest.fixture(scope="module")

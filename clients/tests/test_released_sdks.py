@@ -12,34 +12,27 @@ from support import ROOT, USER_ENV, run
 pytestmark = pytest.mark.skipif(os.environ.get("HUB_LONG") != "1", reason="runs only with HUB_LONG=1")
 
 
-@pytest.fixture(scope="module")
-def clients(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("released")
-    run("bash", "-o", "pipefail", "-c", 'bash .ci/released source clients | tar -x -C "$0"', folder, cwd=ROOT)
-    return folder / "clients"
-
-
 @pytest.fixture
 def env():
     return USER_ENV | {"MESSAGE_HUB_BIN": shutil.which("message-hub")}
 
 
-def test_the_released_python_sdk_works_with_this_hub(clients, env):
+def test_the_released_python_sdk_works_with_this_hub(released_clients, env):
     pytest_command = [sys.executable, "-m", "pytest", "-p", "message_hub.pytest_plugin"]
-    env["PYTHONPATH"] = str(clients / "python/src")
+    env["PYTHONPATH"] = str(released_clients / "python/src")
 
-    run(*pytest_command, "tests/test_client.py", cwd=clients / "python", env=env)
+    run(*pytest_command, "tests/test_client.py", cwd=released_clients / "python", env=env)
 
 
-def test_the_released_typescript_sdk_works_with_this_hub(clients, env):
-    package = clients / "typescript"
+def test_the_released_typescript_sdk_works_with_this_hub(released_clients, env):
+    package = released_clients / "typescript"
     (package / "node_modules").symlink_to(ROOT / "clients/typescript/node_modules")
     run(package / "node_modules/.bin/tsc", "--noCheck", "--declaration", "false", cwd=package)
 
     run("node", "--test", "test/hub.test.mjs", cwd=package, env=env)
 
 
-def test_the_released_go_sdk_works_with_this_hub(server, clients):
-    shutil.copytree(clients / "tests/programs/go/calls", clients / "go/calls")
+def test_the_released_go_sdk_works_with_this_hub(server, released_clients):
+    shutil.copytree(released_clients / "tests/programs/go/calls", released_clients / "go/calls")
 
-    go(clients / "go", "test", "-count=1", "./calls", **server.env)
+    go(released_clients / "go", "test", "-count=1", "./calls", **server.env)
