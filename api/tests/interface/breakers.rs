@@ -30,7 +30,7 @@ async fn post(harness: &Harness, rest: &str, body: Value) -> TestResponse {
 /// Makes the nodes 1 to `nodes` members of the cluster. Call this first.
 pub fn init_cluster(harness: &Harness, nodes: u64) {
     for node in 1..=nodes {
-        harness.admit(node, "0.5.0");
+        harness.admit(node, "0.6.0");
     }
 }
 
