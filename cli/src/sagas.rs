@@ -113,7 +113,7 @@ const EXAMPLE: &str = r#"A file:
      "action": {"message_type": "charge", "content": {"order": 7}},
      "compensation": {"message_type": "refund", "content": {"order": 7}}},
     {"name": "approve", "wait": {"timeout_seconds": 3600}},
-    {"name": "ship", "target_service": "shipping", "pivot": true,
+    {"name": "ship", "target_service": "shipping",
      "action": {"message_type": "ship", "content": {"order": 7}}}]}"#;
 
 /// Start, show, signal and abort sagas, and move on those that are stuck.

@@ -103,6 +103,49 @@ async fn a_definition_that_cannot_work_is_refused_with_its_field() {
     assert!(harness.fakes.control.view().sagas.open().is_empty());
 }
 
+/// A step with a compensation, followed by one without for each of these values of `pivot`.
+fn ending_with(pivots: &[Option<bool>]) -> Value {
+    let mut steps = vec![definition()["steps"][0].take()];
+    for (index, pivot) in pivots.iter().enumerate() {
+        let action = json!({"message_type": "t", "content": 1});
+        let mut step = json!({"name": format!("s{index}"), "target_service": "printer", "action": action});
+        if let Some(pivot) = pivot {
+            step["pivot"] = json!(pivot);
+        }
+        steps.push(step);
+    }
+    json!({"steps": steps})
+}
+
+#[tokio::test]
+async fn a_last_step_without_a_compensation_is_not_compensated_unless_it_declines_to_be_the_pivot() {
+    for (pivot, status, abort) in [(None, "stuck", 409), (Some(false), "compensating", 200)] {
+        let harness = Harness::with_all_modes(|_| {}).await;
+        let started = post(&harness, &ending_with(&[pivot])).await.expect(202).json();
+        assert_eq!(started["steps"][1]["pivot"], pivot.is_none());
+        let id = started["id"].as_str().unwrap().parse().unwrap();
+
+        advance(&harness, id, Outcome::Delivered).await;
+        advance(&harness, id, Outcome::Failed).await;
+
+        harness.call(Call::post(&format!("{SAGAS}/{id}/abort")).token(&owner())).await.expect(abort);
+        assert_eq!(saga(&harness, id).status().as_str(), status);
+    }
+}
+
+#[tokio::test]
+async fn several_last_steps_without_a_compensation_must_say_which_is_the_pivot() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let start = async |pivots: [Option<bool>; 2]| {
+        harness.call(Call::post(SAGAS).token(&owner()).json(&ending_with(&pivots))).await
+    };
+
+    assert_eq!(start([None, None]).await.expect(422).pointers(), ["/steps/1/pivot"]);
+    assert_eq!(start([Some(false), None]).await.expect(422).pointers(), ["/steps/2/pivot"]);
+    start([None, Some(true)]).await.expect(202);
+    start([Some(false), Some(false)]).await.expect(202);
+}
+
 #[tokio::test]
 async fn a_key_finds_its_saga_in_the_archive_and_after_its_service_is_gone() {
     let harness = Harness::with_all_modes(|_| {}).await;

@@ -79,6 +79,46 @@ impl Definition {
         self.steps.iter().position(|step| step.is_pivot).unwrap_or(self.steps.len())
     }
 
+    /// Chooses the pivot of a new saga that has a compensation, but names no pivot. An action after the last
+    /// compensation or wait is never undone, so nothing may be compensated while it may have happened.
+    /// `is_declined` says whether the caller has ruled out the step with this index.
+    ///
+    /// # Errors
+    /// There are several such actions, and the caller has not ruled out all of them.
+    pub fn infer_pivot(&mut self, is_declined: impl Fn(usize) -> bool) -> Result<(), FieldError> {
+        if !self.has_compensations() || self.steps.iter().any(|step| step.is_pivot) {
+            return Ok(());
+        }
+
+        let last = self.steps.iter().rposition(|step| step.compensation.is_some() || step.wait_s.is_some());
+        let first = last.map_or(0, |last| last + 1);
+        let Some(undecided) = (first..self.steps.len()).find(|index| !is_declined(*index)) else {
+            return Ok(());
+        };
+
+        match self.steps.get_mut(first..).unwrap_or_default() {
+            [only] => {
+                only.is_pivot = true;
+                Ok(())
+            }
+            several => {
+                let names: Vec<&str> = several.iter().map(|step| step.name.as_str()).collect();
+                let detail = format!(
+                    "is required, because the last steps ({}) have no compensation: set `pivot: true` for the \
+                     first that cannot be undone, or `pivot: false` for all if the saga may compensate after them",
+                    names.join(", ")
+                );
+                Err(FieldError::invalid(format!("/steps/{undecided}/pivot"), detail))
+            }
+        }
+    }
+
+    /// Whether any step can be undone.
+    #[must_use]
+    pub fn has_compensations(&self) -> bool {
+        self.steps.iter().any(|step| step.compensation.is_some())
+    }
+
     /// The service in whose name it runs. Every valid definition has one.
     #[must_use]
     pub fn sender(&self) -> Option<&ServiceName> {

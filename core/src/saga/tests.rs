@@ -369,6 +369,38 @@ fn a_definition_that_cannot_work_is_refused_with_its_field() {
 }
 
 #[test]
+fn the_only_action_after_the_last_compensation_or_wait_is_the_pivot() {
+    for (shape, declined, expected) in [
+        ("c-", &[][..], "cp"),
+        ("-c-", &[0], "-cp"),
+        ("c-a-", &[], "c-ap"),
+        ("w-", &[], "wp"),
+        ("c-", &[1], "c-"),
+        ("c--", &[1, 2], "c--"),
+        ("c-p-", &[], "c-p-"),
+        ("c-c", &[], "c-c"),
+        ("c-a", &[], "c-a"),
+        ("a--", &[], "a--"),
+        ("-", &[], "-"),
+    ] {
+        let mut inferred = definition(shape);
+        inferred.infer_pivot(|index| declined.contains(&index)).unwrap();
+        assert_eq!(inferred, definition(expected), "{shape}, declined {declined:?}");
+        assert!(inferred.check().is_empty(), "{shape}");
+    }
+}
+
+#[test]
+fn no_pivot_is_guessed_among_several_actions() {
+    for (declined, pointer) in
+        [(None, "/steps/1/pivot"), (Some(1), "/steps/2/pivot"), (Some(2), "/steps/1/pivot")]
+    {
+        let error = definition("c--").infer_pivot(|index| declined == Some(index)).unwrap_err();
+        assert_eq!(error.pointer, pointer);
+    }
+}
+
+#[test]
 fn a_pivot_that_no_release_could_read_is_stuck_and_not_rejected() {
     let policy = RetryPolicy { retry_on: vec![422], ..RetryPolicy::default() };
     let mut record = record(DeadLetter, &policy, &[http(422)]);

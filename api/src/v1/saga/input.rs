@@ -79,6 +79,8 @@ struct SagaStepInput<'a> {
     #[schema(value_type = Option<SagaMessageInput>)]
     compensation: Option<&'a RawValue>,
     /// The step cannot be undone: once it is done, the saga only goes forward. At most one step is the pivot.
+    /// If a saga has a compensation and names no pivot, a single action after its last compensation or wait
+    /// is the pivot, unless it says `false`. Of several such actions, one must say `true`, or all `false`.
     pivot: Option<bool>,
     /// The step is done only when its signal has come, too. Not allowed for the pivot and later steps.
     wait: Option<SagaWaitInput>,
@@ -219,6 +221,11 @@ impl<'a> SagaInput<'a> {
 
         if errors.is_empty() {
             errors = definition.check();
+        }
+        if errors.is_empty() {
+            let is_declined =
+                |index: usize| self.steps.get(index).is_some_and(|step| step.pivot == Some(false));
+            errors.extend(definition.infer_pivot(is_declined).err());
         }
         if errors.is_empty() { Ok(definition) } else { Err(Problem::fields(errors)) }
     }

@@ -95,7 +95,7 @@ struct SagaStepView<'a> {
     /// That of its compensation, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     compensation_type: Option<&'a str>,
-    /// Whether it is the pivot.
+    /// Whether it is the pivot, as named at the start or inferred then.
     pivot: bool,
     /// Its state.
     #[schema(value_type = crate::enums::SagaStepStatus)]
