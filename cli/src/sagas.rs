@@ -7,6 +7,7 @@ use hub_core::error::code;
 use hub_core::id::{SagaId, ServiceName, StepName};
 use hub_core::saga::StuckReason;
 use hub_devtools::pluralize;
+use hub_types::resolve::SagaRetryInput;
 use hyper::StatusCode;
 use message_hub_client::{Answer, Call, Client, Error, SagaResolution, SagaResolveInput, push_query};
 use serde::{Deserialize, Serialize};
@@ -219,9 +220,8 @@ enum Command {
         /// Retry all sagas that were waiting for a signal when a restore stopped them.
         #[arg(long, conflicts_with_all = ["id", "service"])]
         waiting: bool,
-        /// Why, for the audit log.
-        #[arg(long, value_name = "TEXT")]
-        reason: Option<String>,
+        #[command(flatten)]
+        options: RetryOptions,
     },
     /// Move a stuck saga on, after you have settled its step by hand.
     Resolve {
@@ -254,6 +254,28 @@ struct SagaArg {
     /// The saga.
     #[arg(add = ArgValueCompleter::new(completers::sagas))]
     id: SagaId,
+}
+
+#[derive(Debug, clap::Args)]
+struct RetryOptions {
+    /// Confirm that no participant has compensated a step. A saga needs this if a restore has stopped it
+    /// before or at its pivot.
+    #[arg(long, conflicts_with = "service")]
+    nothing_undone: bool,
+    /// Why, for the audit log.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+impl RetryOptions {
+    fn call(&self, id: SagaId) -> Call {
+        let call = Call::post(format!("{BASE}/{id}/retry")).reason(self.reason.clone());
+        if self.nothing_undone {
+            call.json(json!(SagaRetryInput { nothing_undone: true }).to_string())
+        } else {
+            call
+        }
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -355,14 +377,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 Ok(())
             };
         }
-        Command::Retry { id: Some(id), reason, .. } => retry(id, reason),
-        Command::Retry { service: Some(service), reason, .. } => {
-            return retry_at_service(&client, output, &service, reason).await;
+        Command::Retry { id: Some(id), options, .. } => options.call(id),
+        Command::Retry { service: Some(service), options, .. } => {
+            return retry_at_service(&client, output, &service, &options).await;
         }
-        Command::Retry { reason, .. } => {
+        Command::Retry { options, .. } => {
             let waiting: Vec<StuckSaga> =
                 read_all(&client, &format!("{BASE}?status=stuck&waiting=true&limit=1000")).await?;
-            return retry_all(&client, output, &waiting, reason).await;
+            return retry_all(&client, output, &waiting, &options).await;
         }
         Command::Erase { saga, reason } => {
             return erase_one(&client, output, &format!("{BASE}/{}", saga.id), reason).await;
@@ -371,10 +393,6 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             .json(json!(SagaResolveInput { outcome, note, step }).to_string()),
     };
     show(output, &client.send(call).await?)
-}
-
-fn retry(id: SagaId, reason: Option<String>) -> Call {
-    Call::post(format!("{BASE}/{id}/retry")).reason(reason)
 }
 
 /// Before version 0.6, `--key` was short for `--idempotency-key`, and a hub of that time refuses the filter.
@@ -393,7 +411,7 @@ async fn retry_at_service(
     client: &Client,
     output: Output,
     service: &ServiceName,
-    reason: Option<String>,
+    options: &RetryOptions,
 ) -> Result<(), Failure> {
     let stuck: Vec<StuckSaga> = read_all(client, &format!("{BASE}?status=stuck&limit=1000")).await?;
     let (restored, wanted): (Vec<_>, Vec<_>) = stuck
@@ -401,7 +419,7 @@ async fn retry_at_service(
         .filter(|saga| saga.target_service == *service)
         .partition(|saga| saga.stuck_reason == StuckReason::Restored.as_str());
 
-    let result = retry_all(client, output, &wanted, reason).await;
+    let result = retry_all(client, output, &wanted, options).await;
     if !restored.is_empty() {
         let count = pluralize(restored.len(), "saga");
         output::note(&format!(
@@ -415,11 +433,11 @@ async fn retry_all(
     client: &Client,
     output: Output,
     sagas: &[StuckSaga],
-    reason: Option<String>,
+    options: &RetryOptions,
 ) -> Result<(), Failure> {
     let mut retried = Vec::new();
     for group in sagas.chunks(RETRY_CONCURRENCY) {
-        let results = join_all(group.iter().map(|saga| client.send(retry(saga.id, reason.clone())))).await;
+        let results = join_all(group.iter().map(|saga| client.send(options.call(saga.id)))).await;
 
         let mut failure = None;
         for (StuckSaga { id, .. }, result) in group.iter().zip(results) {

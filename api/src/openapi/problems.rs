@@ -350,7 +350,9 @@ fn saga_spec(operation: &str) -> Option<OperationSpec> {
         }
         "expireSagaWait" => (OPERATORS, &[BODY, STORE, CONTROL, CONTROL_WRITE, CHANGE]),
         "eraseSaga" => (MESSAGE_OPERATORS, &[NO_BODY, STORE_WRITE, CONTROL, CHANGE, &[code::INVALID_FIELDS]]),
-        "retrySaga" => (OPERATORS, &[NO_BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),
+        "retrySaga" => {
+            (OPERATORS, &[BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE, &[code::SAGA_RETRY_UNCONFIRMED]])
+        }
         "resolveSaga" => (OPERATORS, &[BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),
         _ => return None,
     };

@@ -221,6 +221,25 @@ async fn a_stuck_saga_is_a_finding_until_a_retry_discards_its_dead_letter() {
 }
 
 #[tokio::test]
+async fn a_restored_saga_is_retried_only_with_the_confirmation_that_no_step_was_undone() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let id = start(&harness).await;
+    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::Saga(SagaCommand::MarkRestored));
+    let stuck = saga(&harness, id);
+    let retry = || Call::post(&format!("{SAGAS}/{id}/retry")).admin();
+
+    for call in [retry(), retry().json(&json!({"nothing_undone": false}))] {
+        harness.call(call).await.rejected(code::SAGA_RETRY_UNCONFIRMED);
+    }
+    assert_eq!(saga(&harness, id), stuck);
+    let shown = harness.call(Call::get(&format!("{SAGAS}/{id}")).admin()).await.expect(200).json();
+    assert_eq!(shown["waiting_for"]["action"], format!("message-hub sagas retry {id} --nothing-undone"));
+
+    let retried = harness.call(retry().json(&json!({"nothing_undone": true}))).await.expect(200);
+    assert_eq!(retried.json()["status"], "running");
+}
+
+#[tokio::test]
 async fn a_saga_says_that_it_waits_for_a_circuit_breaker() {
     let harness = Harness::with_all_modes(|_| {}).await;
     let force_open = Call::post("/api/v1/circuit-breakers/stock/force-open");

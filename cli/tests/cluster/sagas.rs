@@ -94,7 +94,9 @@ async fn a_restored_saga_is_stuck_until_an_operator_moves_it_forward_or_back() -
         assert_eq!(user.succeed("messages receive stock").await?["messages"], json!([]));
         assert_eq!(user.succeed(&format!("messages get {withheld}")).await?["status"], "expired");
 
-        user.succeed(&format!("sagas {decision} {saga}")).await?;
+        assert_ne!(user.run(&format!("sagas retry {saga}")).await?.0, Some(0));
+        let confirmation = if decision == "retry" { " --nothing-undone" } else { "" };
+        user.succeed(&format!("sagas {decision} {saga}{confirmation}")).await?;
         expect_steps(&node.url, phase, steps).await?;
         assert_eq!(user.succeed(&format!("sagas get {saga} --wait 1m")).await?["status"], end);
         user.succeed("schedules run nightly").await?;

@@ -319,6 +319,22 @@ fn a_restored_saga_repeats_all_actions_or_compensates_all_steps() {
 }
 
 #[test]
+fn a_restore_can_hide_a_compensation_until_the_pivot_is_done() {
+    for (shape, outcomes, expected) in [
+        ("cp-", &[][..], true),
+        ("cp-", &[Delivered], true),
+        ("cp-", &[Delivered, Delivered], false),
+        ("cp-", &[Rejected], false),
+        ("-p", &[], false),
+    ] {
+        let mut saga = after(shape, outcomes);
+        assert!(!saga.may_have_undone_steps());
+        saga.mark_restored(START);
+        assert_eq!(saga.may_have_undone_steps(), expected, "{shape} after {outcomes:?}");
+    }
+}
+
+#[test]
 fn a_message_counts_as_not_sent_only_while_the_store_would_still_have_an_earlier_copy() {
     let saga = after("c", &[]);
     let cancelled = Some(observe(Cancelled, &RetryPolicy::default(), &[]));

@@ -273,10 +273,19 @@ impl Saga {
         self.is_active() && message == self.current.message && std::mem::take(&mut self.is_abort_pending)
     }
 
+    /// Whether it was stopped by a restore whose lost part may have compensated a step. A retry could then
+    /// complete it without that step: a participant that drops repeats does not reject the repeated action.
+    #[must_use]
+    pub fn may_have_undone_steps(&self) -> bool {
+        self.stuck_reason() == Some(StuckReason::Restored)
+            && (self.is_before_pivot() || self.is_at_pivot())
+            && self.definition.has_compensations()
+    }
+
     /// Repeats the move of this message with a new message.
     ///
-    /// Only a restored saga is stuck before its pivot. It repeats all its actions, because the lost part may
-    /// have compensated an earlier step: that participant then rejects the action. It keeps its signals,
+    /// Only a restored saga is stuck before its pivot. It repeats all its actions, so that a participant that
+    /// knows of a [lost compensation](Self::may_have_undone_steps) can reject its own. It keeps its signals,
     /// and a wait that still lacks one begins anew.
     ///
     /// # Errors

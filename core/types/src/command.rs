@@ -106,10 +106,11 @@ commands! {
     sagas_list(status) = "sagas list --status={}";
     sagas_get(id) = "sagas get {}";
     sagas_retry(id) = "sagas retry {}";
+    sagas_retry_confirmed(id) = "sagas retry {} --nothing-undone";
     sagas_signal(id, step) = "sagas signal {} --step={}";
     sagas_signal_value(id, step, value) = "sagas signal {} --step={} --value={}";
     sagas_reject(id, step, reason) = "sagas signal {} --step={} --reject={}";
-    sagas_retry_waiting() = "sagas retry --waiting";
+    sagas_retry_waiting() = "sagas retry --waiting --nothing-undone";
     sagas_abort(id) = "sagas abort {}";
     sagas_resolve(id, step, outcome, note) = "sagas resolve {} --step={} --outcome={} --note={}";
 

@@ -1,4 +1,4 @@
-//! The requests with which an operator resolves a branch of a transaction, or a stuck saga.
+//! The requests with which an operator resolves a branch of a transaction, or moves a stuck saga on.
 
 use serde::Serialize;
 
@@ -13,6 +13,17 @@ pub struct ResolveInput {
     /// A note for the audit log, 1 to 200 bytes.
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 200))]
     pub note: String,
+}
+
+/// What an operator has checked before a retry.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"nothing_undone": true})))]
+pub struct SagaRetryInput {
+    /// Confirms that no participant has compensated a step. Required if a restore has stopped a saga that has
+    /// a compensation, before or at its pivot.
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub nothing_undone: bool,
 }
 
 /// What an operator has found, or done by hand.

@@ -108,6 +108,20 @@ fn only_an_operator_aborts_a_restored_saga() {
 }
 
 #[test]
+fn a_retry_asks_for_the_confirmation_that_the_api_needs() {
+    use hub_types::command::{sagas_retry, sagas_retry_confirmed};
+
+    for (action, is_asked) in [(sagas_retry_confirmed(ID), true), (sagas_retry(ID), false)] {
+        let mut saga = restored_saga();
+        saga["waiting_for"]["action"] = json!(action);
+
+        let text = saga_page(operator(), saga);
+
+        assert_eq!(text.contains(r#"name="json:nothing_undone" value="true" required"#), is_asked, "{text}");
+    }
+}
+
+#[test]
 fn an_abort_at_the_pivot_warns_that_it_may_be_too_late() {
     let mut saga = waiting_saga();
     saga["step"] = json!("ship");

@@ -14,13 +14,13 @@ use hub_core::message::Status;
 use hub_core::port::{CancelOutcome, Consistency, DeadLetterOutcome};
 use hub_core::saga::{Outcome, Refused, Resolution, Saga, Step};
 use hub_types::enums::SagaResolution;
-use hub_types::resolve::SagaResolveInput;
+use hub_types::resolve::{SagaResolveInput, SagaRetryInput};
 use utoipa::ToSchema;
 
 use super::input::{read_resolve, waiting_step};
 use super::lookup::FoundSaga;
 use super::view::SagaView;
-use crate::extract::{Params, read_body, reject_preconditions};
+use crate::extract::{Params, read_body, read_optional_body, reject_preconditions};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
@@ -87,15 +87,16 @@ pub(super) async fn expire(
 
 /// Retry a stuck saga
 ///
-/// Discards its dead letter, and sends the same action or compensation as a new message. After a restore, a
-/// saga that has not reached its pivot repeats all its actions, without a timeout. It keeps its
-/// signals, and a wait that lacks one begins anew.
+/// Discards its dead letter, and sends the same action or compensation as a new message, which is delivered
+/// with the same `Idempotency-Key`. After a restore, a saga that has not reached its pivot repeats all its
+/// actions, without a timeout. It keeps its signals, and a wait that lacks one begins anew.
 #[utoipa::path(
     post,
     path = "/api/v1/sagas/{id}/retry",
     operation_id = "retrySaga",
     tag = "sagas",
     params(("id" = String, Path, description = "The saga's id.", format = "uuid"), ReasonHeader, IdempotencyKeyHeader),
+    request_body = Option<SagaRetryInput>,
     responses((status = 200, description = "The saga as it is now.", body = SagaView)),
 )]
 pub(super) async fn retry(
@@ -106,11 +107,22 @@ pub(super) async fn retry(
     body: Body,
 ) -> Result<Response, Problem> {
     change.caller.require(Scope::ClusterAdmin)?;
-    change.require_path_only(&hub, params, body).await?;
+    params.finish()?;
+    reject_preconditions(&change.headers)?;
+    let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
+    let SagaRetryInput { nothing_undone } = json::read_valid(&body.bytes, |reader| SagaRetryInput {
+        nothing_undone: reader.typed("nothing_undone", "true or false").unwrap_or(false),
+    })?;
+
     let saga = FoundSaga::by_id(&hub, &change.caller, &id, Consistency::Linearizable).await?.saga;
     let work = async {
         let stuck = stuck_message(&saga);
         if let Some(message) = stuck.filter(|_| !saga.is_abort_pending) {
+            if saga.may_have_undone_steps() && !nothing_undone {
+                let detail = "a step may have been compensated in the part that a restore has lost: confirm \
+                              with `nothing_undone` that none was";
+                return Err(Problem::new(code::SAGA_RETRY_UNCONFIRMED, detail));
+            }
             withdraw(&hub, message).await?;
         }
         let message = stuck.unwrap_or(NO_MESSAGE);

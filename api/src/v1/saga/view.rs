@@ -474,9 +474,14 @@ pub(crate) fn explain_interruption(saga: &Saga, now: Timestamp) -> Option<String
 
 fn waiting_for(saga: &Saga, step: &Step, state: &State, now: Timestamp) -> WaitingFor {
     if let Some(explanation) = explain_stuck(saga) {
-        let action =
-            if saga.is_abort_pending { command::sagas_abort(saga.id) } else { command::sagas_retry(saga.id) };
-        return WaitingFor::new("operator", explanation).action(action);
+        let (caution, action) = if saga.is_abort_pending {
+            ("", command::sagas_abort(saga.id))
+        } else if saga.may_have_undone_steps() {
+            (", and retry only if none has undone its step", command::sagas_retry_confirmed(saga.id))
+        } else {
+            ("", command::sagas_retry(saga.id))
+        };
+        return WaitingFor::new("operator", explanation + caution).action(action);
     }
     if state.restore_hold.is_none() && state.transactions_paused() {
         let abort = if saga.is_abort_pending { ", and so is the decision about its abort" } else { "" };

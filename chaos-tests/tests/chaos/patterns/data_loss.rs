@@ -176,7 +176,8 @@ async fn verify_sagas(api: &Api, lost: &LostWork) -> anyhow::Result<()> {
     .await?;
     anyhow::ensure!(received.is_empty(), "a compensated saga has sent {received:?}");
 
-    api.call(Method::POST, &format!("{}/retry", lost.open_saga), None).await?.success()?;
+    let confirmation = json!({ "nothing_undone": true });
+    api.call(Method::POST, &format!("{}/retry", lost.open_saga), Some(&confirmation)).await?.success()?;
     consume(api, "courier", "do").await?;
     reaches(api, &lost.open_saga, "completed").await
 }

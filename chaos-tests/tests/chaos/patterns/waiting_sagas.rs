@@ -129,7 +129,7 @@ mod extended {
 
                 let signalled = shop.signal("order", "approve").await?;
                 anyhow::ensure!(signalled["status"] == "stuck", "{signalled}");
-                command(cluster, &["sagas", "retry", "--waiting"]).await?;
+                command(cluster, &["sagas", "retry", "--waiting", "--nothing-undone"]).await?;
                 shop.verify_shipped(&saga, "order").await?;
 
                 let found = shop.api.get("/sagas?key=old").await?;

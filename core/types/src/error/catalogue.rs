@@ -143,6 +143,7 @@ catalogue! {
     1704 SAGA_KEY_HELD 409 "Another saga has this key" "A key starts another saga only after its last one was compensated. That saga is open, or has completed within the last 7 days." "`saga_id` names that saga. If `saga_compensating` is true, try again after `Retry-After`."
     1705 SIGNAL_LATE 409 "Signal is too late" "The saga had begun to compensate before the signal came: its wait timed out, it was aborted, or a step failed or was rejected. The saga shows the late signal." "If the signal reports work that was done, such as a payment, make sure that it is undone."
     1706 SIGNAL_CONFLICT 409 "Step has another signal" "The first signal of a step wins, and it had another value or reason." "`message-hub sagas get ID` shows that signal."
+    1708 SAGA_RETRY_UNCONFIRMED 409 "Retry needs a confirmation" "A restore has stopped the saga, and the part that was lost may have compensated a step. A retry could then complete the saga without that step." "Ask the participants. If none has undone its step, retry with `--nothing-undone`, or with `nothing_undone` in the body. Otherwise, abort the saga, or resolve its pivot as failed."
 
     1801 NO_SCHEDULE 404 "No such schedule" "No schedule has this name, or it is not yours to see." "Check the name. `message-hub schedules list` shows the schedules."
     1802 TOO_MANY_SCHEDULES 409 "Too many schedules" "A cluster has at most 1,000 schedules." "Delete one. For a timer per user or order, send a message with `deliver_at`."
