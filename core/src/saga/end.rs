@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use hub_types::origin::SagaPhase;
 use serde_json::json;
+use uuid::Uuid;
 
 use super::{Cause, Outcome, Saga};
 use crate::id::MessageId;
-use crate::message::{Extras, NewMessage, Template, derived_id};
+use crate::message::{Extras, NewMessage, Template, derived_id, hash_parts};
 use crate::time::Timestamp;
 
 impl Saga {
@@ -34,6 +35,7 @@ impl Saga {
         let extras = Extras { ended_saga: Some(self.id), ..Extras::default() };
         Some(NewMessage {
             traceparent: self.definition.traceparent.clone(),
+            ordering_key: self.definition.key.as_deref().map(|key| end_ordering_key(key).into()),
             ..template.to_message(id, &correlation_id, extras, now, max_age)
         })
     }
@@ -69,4 +71,10 @@ impl Saga {
         let reply = rejected.and_then(|report| report.reply.as_deref());
         (!self.has_done_step(last)).then(|| (last.step, reply.map(str::to_owned)))
     }
+}
+
+/// Keeps the end messages of a saga key in order. It is a hash, because the sender may use the key itself to
+/// order other messages, and because an erasure leaves ordering keys.
+fn end_ordering_key(key: &str) -> String {
+    format!("saga:{}", Uuid::from_bytes(hash_parts(&["saga end order", key])).simple())
 }

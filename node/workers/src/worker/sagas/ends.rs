@@ -1,6 +1,8 @@
 //! Stores the messages that announce the ends of sagas. A new leader stores them again for all ended sagas in
 //! the control state, and the store recognises their ids.
 
+use std::collections::HashSet;
+
 use hub_core::message::NewMessage;
 use hub_core::port::AcceptMode;
 use hub_core::saga::{Saga, Sagas};
@@ -52,12 +54,15 @@ impl<'a> EndAnnouncer<'a> {
             announced.sagas = Sagas::default();
         }
 
-        let changed = current.sagas.ended_since(&announced.sagas);
-        let messages: Vec<_> = changed.filter_map(|saga| self.message(saga)).collect();
+        // The sagas of a key start in this order. Their ids come from the clocks of different nodes.
+        let mut ended: Vec<_> = current.sagas.ended_since(&announced.sagas).collect();
+        ended.sort_by_key(|saga| saga.created_at);
+
+        let messages: Vec<_> = ended.into_iter().filter_map(|saga| self.message(saga)).collect();
         if !messages.is_empty() {
             self.ports.await_copy().await;
         }
-        for batch in messages.chunks(BATCH_SIZE) {
+        for batch in batches(&messages) {
             self.store(batch).await?;
         }
 
@@ -84,4 +89,20 @@ impl<'a> EndAnnouncer<'a> {
         }
         Ok(())
     }
+}
+
+/// Splits messages into writes in which no ordering key comes twice: a store may carry out a write in parts.
+fn batches(mut messages: &[NewMessage]) -> impl Iterator<Item = &[NewMessage]> {
+    std::iter::from_fn(move || {
+        let mut keys = HashSet::new();
+        let fitting = messages
+            .iter()
+            .take(BATCH_SIZE)
+            .take_while(|message| message.ordering_key.as_deref().is_none_or(|key| keys.insert(key)))
+            .count();
+
+        let (batch, rest) = messages.split_at(fitting);
+        messages = rest;
+        (!batch.is_empty()).then_some(batch)
+    })
 }

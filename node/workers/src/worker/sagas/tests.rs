@@ -9,7 +9,7 @@ use hub_core::message::{self, Fingerprint, Template};
 use hub_core::port::{
     BacklogLimits, Claimed, Consistency, ConsumerQueue, MessageStore, RetentionCutoff, Take,
 };
-use hub_core::saga::{Cause, Definition, Limits, Saga, Status, Step};
+use hub_core::saga::{Cause, Definition, Limits, Outcome, Saga, Status, Step};
 use hub_storage::sqlite;
 
 use super::*;
@@ -319,6 +319,42 @@ async fn the_end_message_outlives_a_leader_and_is_stored_once_before_the_saga_is
     eventually(async || fixture.harness.state().sagas.ended().is_empty().then_some(())).await;
     assert_eq!(fixture.status(id).await, Some(message::Status::Delivered));
     assert_eq!(fixture.store().due_targets().await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn the_end_messages_of_a_key_arrive_one_at_a_time_in_the_order_of_their_sagas() {
+    let fixture = Fixture::start(DAY).await;
+    let apply = |command| fixture.harness.control.apply(Command::Saga(command));
+    let shop = || "shop".parse().unwrap();
+    let definition = Arc::new(Definition {
+        key: Some("order-7".into()),
+        idempotency_key: None,
+        steps: vec![Step::new(
+            "pay".parse().unwrap(),
+            Template::new(shop(), "bank".parse().unwrap(), "pay", "1"),
+        )],
+        on_end: Some(Template::new(shop(), shop(), "ended", "7")),
+        ..Definition::clone(&fixture.saga().definition)
+    });
+
+    // Both end before the driver looks, and the later one has the lower id.
+    for (id, outcome) in [(2, Outcome::Rejected), (1, Outcome::Delivered)] {
+        let id = SagaId(uuid::Uuid::from_u128(id));
+        apply(SagaCommand::Start { id, definition: Arc::clone(&definition), limits: Limits::DEFAULT });
+        let message = fixture.harness.state().sagas.get(id).unwrap().current.message;
+        apply(SagaCommand::Advance { id, message, report: outcome.into() });
+    }
+    let ends =
+        async || fixture.harness.messages().await.iter().filter(|one| one.message.target == shop()).count();
+    eventually(async || (ends().await == 2).then_some(())).await;
+
+    for status in ["compensated", "completed"] {
+        let take = Take { target: shop(), count: 2, max_bytes: u64::MAX, lease: LEASE };
+        let leased = fixture.store().take(take, fixture.deadline()).await.unwrap();
+        let [end] = leased.as_slice() else { panic!("{leased:?}") };
+        assert!(end.message.content.contains(&format!(r#""status":"{status}""#)), "{end:?}");
+        fixture.ack(end, "").await;
+    }
 }
 
 fn end_with_pivot(steps: &mut [Step]) {
