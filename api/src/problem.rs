@@ -75,6 +75,8 @@ struct ProblemExtensions {
     saga_open: Option<bool>,
     saga: Option<(SagaId, saga::Status)>,
     saga_compensating: bool,
+    saga_equal: bool,
+    compensated_by: Option<ServiceName>,
     transaction: Option<TransactionId>,
     transaction_status: Option<Status>,
     votes: Vec<BranchVote>,
@@ -160,6 +162,14 @@ pub struct Body<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     saga_compensating: bool,
+    /// Whether the saga that holds the key has the same steps and contents as the request.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    saga_equal: bool,
+    /// For a late signal: the service that gets the compensation of the step. Absent if nobody does, or if
+    /// the token cannot send as that service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    compensated_by: Option<&'a str>,
     /// Which bound of the target's backlog is reached: `count`, `bytes`, `age` or `scheduled`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::BacklogBound>)]
@@ -388,6 +398,20 @@ impl Problem {
         self
     }
 
+    /// Says whether this saga does what the request asks for.
+    #[must_use]
+    pub fn saga_equal(mut self, is_equal: bool) -> Self {
+        self.extensions().saga_equal = is_equal;
+        self
+    }
+
+    /// Names the service that compensates the step of a late signal.
+    #[must_use]
+    pub fn compensated_by(mut self, service: Option<ServiceName>) -> Self {
+        self.extensions().compensated_by = service;
+        self
+    }
+
     /// Adds the name of an exceeded limit.
     #[must_use]
     pub fn violated_policy(mut self, name: &'static str) -> Self {
@@ -489,6 +513,8 @@ impl Problem {
             saga_id: parts.and_then(|parts| Some(parts.saga?.0)),
             saga_status: parts.and_then(|parts| Some(parts.saga?.1.as_str())),
             saga_compensating: parts.is_some_and(|parts| parts.saga_compensating),
+            saga_equal: parts.is_some_and(|parts| parts.saga_equal),
+            compensated_by: parts.and_then(|parts| parts.compensated_by.as_ref()).map(ServiceName::as_str),
             bound: parts.and_then(|parts| parts.bound),
             transaction_id: parts.and_then(|parts| parts.transaction),
             transaction_status: parts.and_then(|parts| parts.transaction_status),

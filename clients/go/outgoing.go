@@ -90,7 +90,8 @@ func (o Outbox) StartSaga(ctx context.Context, saga Saga, options ...Option) err
 // [SagaStep.Signals], even if the signal reaches the hub too late.
 //
 // A late signal is noticed only if saga has an ID, and the step has a compensation at this service, whose
-// receiver has [ReceiverConfig.Database]. Any other returns nil, and has no effect.
+// receiver has [ReceiverConfig.Database]. A late signal by key, or for another step, stays in the outbox
+// for an operator.
 func (o Outbox) SignalSaga(ctx context.Context, saga SagaRef, step string, value any) error {
 	saga, refErr := saga.normalized()
 	signal, err := signalBody(step, value)

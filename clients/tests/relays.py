@@ -41,6 +41,9 @@ class Outbox:
         values = ",".join(["(?)"] * len(messages))
         self.execute(f"INSERT INTO hub_outgoing (message) VALUES {values}", *messages)
 
+    def set_created_at(self, row, time):
+        self.execute("UPDATE hub_outgoing SET created_at = ? WHERE id = ?", time.isoformat(), row)
+
     def column(self, name):
         return [value for (value,) in self.execute(f"SELECT {name} FROM hub_outgoing ORDER BY id")]
 

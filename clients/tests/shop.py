@@ -230,8 +230,12 @@ class Shop(ExitStack):
         until(lambda: succeeds("GET", f"{url}/readyz"))
 
     def wait_until_idle(self) -> None:
-        """No handler of a message writes a row, so the outboxes stay empty."""
-        until(lambda: not any(self.query(service, "SELECT id FROM hub_outgoing") for service in SENDERS), 240)
+        """No handler of a message writes a row, so the outboxes keep only the approvals that came late."""
+        rows = (
+            "SELECT id FROM hub_outgoing WHERE (status = 'refused' AND starts_with(last_error, 'HUB-1705')"
+            " AND message::json #>> '{saga_signal,step}' = 'approve') IS NOT TRUE"
+        )
+        until(lambda: not any(self.query(service, rows) for service in SENDERS), 240)
         self.server.wait_until_idle(timeout=240)
 
     def post(self, service: str, path: str, body: object = None) -> None:
@@ -312,8 +316,7 @@ class Customer:
 
     def click_again(self) -> None:
         self.double_clicks += 1
-        request_id = f"click-{self.order_id}-{self.double_clicks}"
-        self.shop.post("orders", "/checkouts", self._checkout | {"request_id": request_id})
+        self.shop.post("orders", f"/checkouts?click={self.double_clicks}", self._checkout)
 
     def approve(self) -> None:
         self.shop.post("orders", f"/orders/{self.order_id}/approve")

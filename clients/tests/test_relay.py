@@ -83,14 +83,6 @@ def test_rows_pass_a_refused_row_whose_correction_is_not_committed(server, outbo
             outbox.wait_for("refused")
 
 
-def test_a_row_that_has_expired_in_the_table_lets_its_key_go_on(server, outbox, target):
-    outbox.insert(message(target, 1, "a", expires_at="2020-01-01T00:00:00Z"), message(target, 2, "a"))
-    with outbox.relay(server.env) as relay:
-        relay.expect("row 1 has expired")
-        outbox.wait_for()
-    assert contents(target) == [2]
-
-
 def test_rows_pass_more_refused_and_blocked_rows_than_fit_in_a_batch(server, outbox, target):
     outbox.insert(*(message(target, 0, f"{key:04}", priority=99) for key in range(1200)))
     outbox.insert(*(message(target, 0, "0000") for _ in range(1200)))

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from relays import IS_LONG, LISTEN, REPORTS, assert_rows_pass, drain, message, only_sqlite, proxy_to, token
-from support import http, http_server, pull_service, unique_name, until
+from support import http, http_server, unique_name, until
 
 
 class Sender:
@@ -52,6 +52,17 @@ def test_an_outbox_is_stuck_until_its_old_row_is_gone_and_a_clean_stop_is_no_fin
         assert relay.wait(60) == 0
     sender.wait_for(status="stopped")
     until(lambda: not sender.has_finding())
+
+
+def test_a_row_that_gets_no_retry_shows_in_the_overview_at_once(outbox, target, sender):
+    outbox.insert(message(target, 1, expires_at="2020-01-01T00:00:00Z"))
+
+    with sender.relay(outbox):
+        sender.wait_for(status="stuck", rows=1, refused_rows=1)
+        shown = sender.shown()
+        assert shown["oldest_seconds"] < 60
+        assert "get no retry" in shown["explanation"]
+        until(sender.has_finding)
 
 
 @only_sqlite
@@ -153,9 +164,3 @@ def test_rows_reach_a_hub_that_takes_no_reports(server, outbox, target):
         until(lambda: reports)
         assert_rows_pass(outbox, target)
         assert relay.is_ready()
-
-
-@only_sqlite
-def test_rows_reach_a_hub_of_the_last_release(released_server, outbox):
-    with outbox.relay(released_server.env):
-        assert_rows_pass(outbox, pull_service(released_server))

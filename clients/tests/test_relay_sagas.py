@@ -4,11 +4,12 @@ import json
 import re
 import uuid
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 
-from message_hub import Hub
+from message_hub import Hub, schema
 from message_hub.testing import HubServer
 from message_hub.types import SagaView
 from relays import LISTEN, Outbox, Relay, drain, only_sqlite
@@ -75,6 +76,14 @@ def assert_ignored(relay: Relay, row: int, reason: str, detail: str) -> None:
     assert ignored(relay) == {reason: 1}
 
 
+def assert_stays(outbox: Outbox, relay: Relay, row: int, reason: str) -> None:
+    """The row is the only one that is left, and gets no retry."""
+    outbox.wait_for("refused")
+    assert [outbox.column(name) for name in ["id", "retry_at", "blocked_key"]] == [[row], [None], [None]]
+    assert re.search(reason, outbox.column("last_error")[0])
+    assert ignored(relay) == {}
+
+
 def test_the_rows_of_a_key_go_out_in_order(outbox: Outbox, relay: Relay, target: Hub) -> None:
     send(outbox, start(), abort(), start(), signal("yes"))
 
@@ -91,6 +100,16 @@ def test_a_double_click_is_deleted_logged_and_counted(outbox: Outbox, relay: Rel
     [saga] = sagas(target)
     assert saga["status"] == "running"
     assert_ignored(relay, 2, "key_held", saga["id"])
+
+
+@only_sqlite
+def test_a_start_that_differs_from_the_holder_of_its_key_stays(
+    outbox: Outbox, relay: Relay, target: Hub
+) -> None:
+    outbox.insert(start(), start(pay(target)), signal("yes"))
+
+    [saga] = wait_for_sagas(target, "completed")
+    assert_stays(outbox, relay, 2, f"HUB-1704.*{saga['id']}.*differs")
 
 
 @only_sqlite
@@ -120,22 +139,61 @@ def test_a_start_is_retried_while_the_holder_compensates(outbox: Outbox, relay: 
     assert ignored(relay) == {}
 
 
+def test_a_late_signal_by_key_stays_and_blocks_no_other_row(
+    outbox: Outbox, relay: Relay, target: Hub
+) -> None:
+    outbox.insert(start(), abort(), signal("paid"), start(), signal("yes"))
+
+    late, second = wait_for_sagas(target, "compensated", "completed")
+    assert late["steps"][0].keys() & {"signal", "late_signal"} == {"late_signal"}
+    assert second["steps"][0]["signal"]["value"] == "yes"
+    assert_stays(outbox, relay, 3, f"HUB-1705.*{late['id']}.*is undone")
+
+
+@pytest.mark.parametrize(
+    ("step", "has_records", "is_deleted"),
+    [("pay", True, True), ("pay", False, False), ("approve", True, False)],
+)
+def test_a_late_signal_by_id_is_deleted_only_if_the_compensation_of_its_step_has_seen_it(
+    server: HubServer, outbox: Outbox, target: Hub, step: str, has_records: bool, is_deleted: bool
+) -> None:
+    if has_records:
+        sql = schema.sql("sqlite" if outbox.is_sqlite else "postgresql")
+        (outbox.db.executescript if outbox.is_sqlite else outbox.db.execute)(sql)
+
+    with outbox.relay(server.env, LISTEN, sender=target.service) as relay:
+        send(outbox, start(pay(target) | {"wait": {"timeout_seconds": 3600}}))
+        handle(target, "charge")
+        send(outbox, abort())
+        handle(target, "refund")
+        [saga] = wait_for_sagas(target, "compensated")
+
+        outbox.insert(signal("paid", step, saga_id=saga["id"]))
+        if is_deleted:
+            outbox.wait_for()
+            assert_ignored(relay, 3, "late_signal", saga["id"])
+        else:
+            assert_stays(outbox, relay, 3, "HUB-1705")
+
+
 @only_sqlite
-def test_a_late_signal_is_deleted_logged_and_shown(outbox: Outbox, relay: Relay, target: Hub) -> None:
-    send(outbox, start(), abort(), signal("yes"))
+def test_a_late_rejection_is_deleted(outbox: Outbox, relay: Relay, target: Hub) -> None:
+    send(
+        outbox,
+        start(),
+        abort(),
+        json.dumps({"saga_signal": {"step": "approve", "reject": "no"}, "key": "order-7"}),
+    )
 
-    [saga] = wait_for_sagas(target, "compensated")
-    assert saga["steps"][0].keys() & {"signal", "late_signal"} == {"late_signal"}
-    assert_ignored(relay, 3, "late_signal", saga["id"])
+    assert_ignored(relay, 3, "late_signal", sagas(target)[0]["id"])
 
 
 @only_sqlite
-def test_only_a_second_signal_that_differs_is_logged(outbox: Outbox, relay: Relay, target: Hub) -> None:
-    send(outbox, start(pay(target)), signal("first"), signal("first"), signal("second"))
+def test_only_a_second_signal_that_differs_stays(outbox: Outbox, relay: Relay, target: Hub) -> None:
+    outbox.insert(start(pay(target)), signal("first"), signal("first"), signal("second"))
 
-    [saga] = sagas(target)
-    assert saga["steps"][1]["signal"]["value"] == "first"
-    assert_ignored(relay, 4, "other_signal", saga["id"])
+    assert_stays(outbox, relay, 4, "HUB-1706")
+    assert sagas(target)[0]["steps"][1]["signal"]["value"] == "first"
 
 
 @only_sqlite
@@ -220,7 +278,7 @@ def test_a_repeated_abort_never_reaches_the_next_saga_of_its_key(
 
 
 @only_sqlite
-def test_the_idempotency_key_of_a_compensated_saga_is_logged_with_key_as_the_cure(
+def test_the_idempotency_key_of_a_compensated_saga_stays_only_if_it_may_be_a_new_attempt(
     outbox: Outbox, relay: Relay, target: Hub
 ) -> None:
     checkout = start(key=None, idempotency_key=target.service)
@@ -230,7 +288,14 @@ def test_the_idempotency_key_of_a_compensated_saga_is_logged_with_key_as_the_cur
     target.abort_saga(id=saga["id"])
     assert target.wait_for_saga(saga["id"], timeout=120)["status"] == "compensated"
 
-    send(outbox, checkout)
+    def insert_written_after(seconds: int) -> None:
+        written = datetime.fromisoformat(saga["created_at"]).astimezone(UTC) + timedelta(seconds=seconds)
+        sql = "INSERT INTO hub_outgoing (message, created_at) VALUES (?, ?)"
+        outbox.execute(sql, checkout, written.isoformat())
 
+    insert_written_after(60)
+    assert_stays(outbox, relay, 2, f"{saga['id']}.*name the saga with `key` alone")
+
+    insert_written_after(0)
+    assert_ignored(relay, 3, "compensated_repeat", saga["id"])
     assert len(target.call("GET", path)["items"]) == 1
-    assert_ignored(relay, 2, "compensated_repeat", f"{saga['id']}.*name the saga with `key` alone")

@@ -78,3 +78,4 @@ mod unreleased;
 mod upgrades;
 mod waiting;
 mod watches;
+mod written_at;

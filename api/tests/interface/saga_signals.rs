@@ -167,6 +167,43 @@ async fn a_completed_saga_holds_its_key_from_the_archive_until_it_is_erased() {
 }
 
 #[tokio::test]
+async fn a_start_learns_whether_the_holder_of_its_key_does_the_same() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let mut other = checkout();
+    other["steps"][0]["action"]["content"] = json!("another cart");
+    let equal = async |body: &Value| {
+        let call = post("", body.clone()).header("hub-correlation-id", "second-click");
+        as_shop(&harness, call).await.rejected(code::SAGA_KEY_HELD).json()["saga_equal"] == true
+    };
+
+    let id = at_pivot(&harness).await;
+    assert_eq!([equal(&checkout()).await, equal(&other).await], [true, false]);
+
+    advance(&harness, id, Outcome::Delivered).await;
+    archive(&harness, id).await;
+    assert_eq!([equal(&checkout()).await, equal(&other).await], [true, false]);
+}
+
+#[tokio::test]
+async fn only_the_service_that_compensates_a_step_learns_that_from_its_late_signal() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let mut body = checkout();
+    body["steps"][0]["compensation"] = json!({"message_type": "t", "content": null});
+    let id: SagaId =
+        as_shop(&harness, post("", body)).await.expect(202).json()["id"].as_str().unwrap().parse().unwrap();
+    advance(&harness, id, Outcome::Delivered).await;
+    abort_by_key(&harness, "cancel").await.expect(200);
+
+    for (service, step, expected) in
+        [("printer", "pay", json!("printer")), ("shop", "pay", Value::Null), ("shop", "approve", Value::Null)]
+    {
+        let call = post(&format!("/{id}/signal"), json!({"step": step}));
+        let late = harness.call(call.token(&token(service, &[Scope::MessagesSend]))).await;
+        assert_eq!(late.rejected(code::SIGNAL_LATE).json()["compensated_by"], expected, "{service} {step}");
+    }
+}
+
+#[tokio::test]
 async fn a_start_learns_that_the_holder_of_its_key_is_about_to_compensate() {
     let harness = Harness::with_all_modes(|_| {}).await;
     start(&harness).await;

@@ -24,6 +24,7 @@ enum SendOutcome {
     Unsent,
     Accepted,
     Ignored(Ignored),
+    /// It stays like one that is set aside, because its `created_at` may be in a local time.
     Expired,
     Refused(Refusal),
     /// It is refused for good, and the later rows of its key pass it.
@@ -89,10 +90,10 @@ impl Batch {
             SagaOutcome::Accepted => self.outcomes[index] = SendOutcome::Accepted,
             SagaOutcome::Ignored(ignored) => self.outcomes[index] = SendOutcome::Ignored(ignored),
             // A retry could meet a later saga with the same key, for which the row was never meant.
-            SagaOutcome::Unknown(problem) => {
-                self.outcomes[index] = SendOutcome::SetAside(Refusal::until_corrected(&describe(&problem)));
+            SagaOutcome::Unhandled { cause, cure } => {
+                self.outcomes[index] = SendOutcome::SetAside(Refusal::without_retry(&one_line(&cause), cure));
             }
-            SagaOutcome::Refused(problem) => self.record(&[index], vec![Err(Box::new(problem))]),
+            SagaOutcome::Refused(problem) => self.record(&[index], vec![Err(problem)]),
         }
     }
 
@@ -102,6 +103,10 @@ impl Batch {
             SendOutcome::Ignored(ignored) => Some((entry.id.id, ignored)),
             _ => None,
         })
+    }
+
+    pub(super) fn expired_rows(&self) -> usize {
+        self.outcomes.iter().filter(|outcome| matches!(outcome, SendOutcome::Expired)).count()
     }
 
     pub(super) fn has_accepted(&self) -> bool {
@@ -164,7 +169,9 @@ impl Batch {
         {
             match (outcome, key) {
                 (SendOutcome::Accepted | SendOutcome::Ignored(_), _) => changes.accepted.push(row),
-                (SendOutcome::Expired, _) => changes.expired.push(row),
+                (SendOutcome::Expired, _) => {
+                    changes.refused.push(refused_row(row, attempts, &expiry(), Some(String::new()), charset));
+                }
                 (_, Some(key)) if let Some(&is_refused) = is_head_refused.get(&key) => {
                     if is_refused {
                         changes.blocked.push(BlockedRow { row, blocked_key: key });
@@ -228,11 +235,23 @@ fn refused_row(
 
 /// Whether the message is valid, but has expired. The hub says so only if it has not accepted it earlier.
 fn is_expired(problem: &Problem) -> bool {
-    matches!(&problem.errors[..], [field] if field.pointer == "/expires_at" && field.detail == "is already in the past")
+    matches!(&problem.errors[..], [field] if field.detail == "is already in the past"
+        && matches!(field.pointer.as_str(), "/expires_at" | "/ttl_seconds"))
+}
+
+fn expiry() -> Refusal {
+    Refusal::without_retry(
+        "the message has expired in the outbox (ttl_seconds counts from created_at, which must not be in a local time)",
+        "delete it, or correct created_at or expires_at and set retry_at",
+    )
 }
 
 fn describe(problem: &Problem) -> String {
-    storable(&output::one_line(&output::strip_errors_hint(&problem.to_string())), MAX_REASON_CHARS)
+    one_line(&problem.to_string())
+}
+
+fn one_line(cause: &str) -> String {
+    storable(&output::one_line(&output::strip_errors_hint(cause)), MAX_REASON_CHARS)
 }
 
 /// Doubles from a second. The jitter spreads the rows of a full target, so that they use its room as it
@@ -254,7 +273,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::relay::entry::DefaultSender;
+    use crate::relay::entry::{DefaultSender, RowSource};
 
     #[derive(Clone, Copy, Debug)]
     struct TestRow {
@@ -287,8 +306,7 @@ mod tests {
                 },
                 attempts: 0,
             },
-            DefaultSender::Token,
-            Charset::Unicode,
+            RowSource::of(DefaultSender::Token),
         )
     }
 
@@ -331,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rows_of_a_saga_key_go_out_one_at_a_time_and_only_an_unknown_saga_blocks_none() {
+    fn the_rows_of_a_saga_key_go_out_one_at_a_time_and_an_unhandled_one_blocks_none() {
         let row = |(id, key): (i64, &str)| {
             let context =
                 MessageContext { idempotency_key: Some(id.to_string()), ..MessageContext::default() };
@@ -339,8 +357,7 @@ mod tests {
             let id = RowId { id, key_hex: String::new() };
             ParsedRow::new(
                 Row { id, message, message_end: None, context, attempts: 0 },
-                DefaultSender::Token,
-                Charset::Unicode,
+                RowSource::of(DefaultSender::Token),
             )
         };
         let mut batch = Batch::new((0..).zip(["a", "a", "b", "b"]).map(row).collect());
@@ -349,8 +366,8 @@ mod tests {
         };
 
         assert_eq!(next(&batch), [0, 2]);
-        batch.record_saga(0, SagaOutcome::Refused(Problem::default()));
-        batch.record_saga(2, SagaOutcome::Unknown(Problem::default()));
+        batch.record_saga(0, SagaOutcome::Refused(Box::default()));
+        batch.record_saga(2, SagaOutcome::Unhandled { cause: String::new(), cure: "" });
         assert_eq!(next(&batch), [3]);
         batch.record_saga(3, SagaOutcome::Accepted);
         assert!(next(&batch).is_empty());

@@ -16,6 +16,10 @@ pub(super) const MAX_ROW_BYTES: usize = 64 << 20;
 /// Longer than any valid target or ordering key, and short enough for an index.
 const MAX_NAME_CHARS: usize = 129;
 
+pub(super) const CORRECT_OR_DELETE: &str = "delete it, or correct it and set retry_at";
+/// The fields of a message that count from the row's `created_at`.
+const RELATIVE_TIMES: [&str; 2] = ["delay_seconds", "ttl_seconds"];
+
 pub(super) type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 /// Who sends the rows that name no sender.
@@ -26,6 +30,22 @@ pub(super) enum DefaultSender<'a> {
     Named(&'a ServiceName),
     /// It is unknown, because a relay of this other service reads the table, too.
     SharedWith(&'a ServiceName),
+}
+
+/// What holds for all rows of a table.
+#[derive(Clone, Copy)]
+pub(super) struct RowSource<'a> {
+    pub(super) sender: DefaultSender<'a>,
+    pub(super) charset: Charset,
+    /// Whether the database has the table in which the SDKs record the steps of sagas.
+    pub(super) has_step_records: bool,
+}
+
+#[cfg(test)]
+impl<'a> RowSource<'a> {
+    pub(super) const fn of(sender: DefaultSender<'a>) -> Self {
+        Self { sender, charset: Charset::Unicode, has_step_records: true }
+    }
 }
 
 #[derive(Debug)]
@@ -46,10 +66,12 @@ pub(super) struct Refusal {
 impl Refusal {
     /// For a row that a retry could deliver wrongly.
     pub(super) fn until_corrected(cause: &str) -> Self {
-        Self {
-            reason: format!("{cause}; the row is not retried: delete it, or correct it and set retry_at"),
-            is_retried: false,
-        }
+        Self::without_retry(cause, CORRECT_OR_DELETE)
+    }
+
+    /// For a row that waits until a person has done what `cure` says.
+    pub(super) fn without_retry(cause: &str, cure: &str) -> Self {
+        Self { reason: format!("{cause}; the row is not retried: {cure}"), is_retried: false }
     }
 }
 
@@ -72,15 +94,20 @@ pub(super) struct ParsedRow {
 }
 
 impl ParsedRow {
-    pub(super) fn new(row: Row, sender: DefaultSender<'_>, charset: Charset) -> Self {
-        let Row { id, message, message_end, context, attempts } = row;
+    pub(super) fn new(row: Row, source: RowSource<'_>) -> Self {
+        let Row { id, message, message_end, mut context, attempts } = row;
         let parsed = if message_end.is_some() { Err(too_large()) } else { parse(&message) };
 
         let (payload, (target, key)) = match parsed {
-            Ok((text, fields)) => (
-                payload(text, &fields, &context, sender),
-                target_and_key(|name| Some(fields.get(name)?.get())),
-            ),
+            Ok((text, fields)) => {
+                let payload = payload(text, &fields, &context, source);
+                // The hub computes the fixed times. The text stays as it is, so that the hub recognises a
+                // repeat whichever relay has sent it first.
+                if !RELATIVE_TIMES.iter().any(|name| fields.contains_key(*name)) {
+                    context.written_at = None;
+                }
+                (payload, target_and_key(|name| Some(fields.get(name)?.get())))
+            }
             Err(reason) => {
                 let text = String::from_utf8_lossy(&message);
                 let end = String::from_utf8_lossy(message_end.as_deref().unwrap_or_default());
@@ -89,7 +116,7 @@ impl ParsedRow {
                 (Err(reason.into()), target_and_key(|name| fields.get(name).copied()))
             }
         };
-        Self { id, context, attempts, payload, target, key: key.map(|key| charset.escape(&key)) }
+        Self { id, context, attempts, payload, target, key: key.map(|key| source.charset.escape(&key)) }
     }
 
     pub(super) fn message(&self) -> Option<&str> {
@@ -105,16 +132,16 @@ fn payload(
     text: &str,
     fields: &Fields<'_>,
     context: &MessageContext,
-    sender: DefaultSender<'_>,
+    source: RowSource<'_>,
 ) -> Result<RowPayload, Refusal> {
     if text.len() > MAX_BATCH_BYTES {
         Err(too_large().into())
     } else if !context.idempotency_key.as_deref().is_some_and(IdempotencyKey::is_valid) {
         Err("the column idempotency_key must have 1 to 255 characters in UTF-8".to_owned().into())
     } else if SAGA_FIELDS.iter().any(|name| fields.contains_key(*name)) {
-        SagaRequest::parse(text, context, sender).map(|request| RowPayload::Saga(Box::new(request)))
+        SagaRequest::parse(text, context, source).map(|request| RowPayload::Saga(Box::new(request)))
     } else {
-        with_sender(text, fields, sender).map(RowPayload::Message)
+        with_sender(text, fields, source.sender).map(RowPayload::Message)
     }
 }
 

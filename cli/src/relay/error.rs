@@ -18,8 +18,6 @@ pub(super) enum RoundError {
     Undeletable(i64),
     #[error(transparent)]
     Token(Error),
-    #[error("the relay needs a hub of version 0.4 or later")]
-    OldHub,
     #[error("the hub's response does not match the request")]
     Mismatch,
     #[error(transparent)]
@@ -28,10 +26,6 @@ pub(super) enum RoundError {
 
 impl From<Error> for RoundError {
     fn from(error: Error) -> Self {
-        match error.problem() {
-            _ if is_token_refusal(&error) => Self::Token(error),
-            Some(problem) if problem.errors.iter().any(|field| field.pointer == "/contexts") => Self::OldHub,
-            _ => Self::Hub(error),
-        }
+        if is_token_refusal(&error) { Self::Token(error) } else { Self::Hub(error) }
     }
 }

@@ -85,6 +85,7 @@ impl Monitor {
             server_id: summary.server_id,
             rows: summary.rows,
             refused_rows: summary.refused_rows,
+            unretried_rows: summary.unretried_rows,
             oldest_seconds: summary.oldest_seconds as u32,
             failing_seconds: self.health.failing_seconds(),
             ..RelayReportInput::default()
@@ -120,6 +121,10 @@ impl Monitor {
         self.sent.inc_by(rows as u64);
     }
 
+    pub(super) fn record_expired(&self, rows: usize) {
+        self.expired.inc_by(rows as u64);
+    }
+
     pub(super) fn record_ignored(&self, row: i64, Ignored { reason, detail }: &Ignored) {
         self.ignored.with_label_values(&[reason]).inc();
         output::note(&format!("row {row} has no effect, and is deleted: {}", output::one_line(detail)));
@@ -128,11 +133,6 @@ impl Monitor {
     /// Logs one line for each reason of a refusal, and none for retries: the table has the latest reason.
     pub(super) fn record_changes(&self, changes: &RowChanges) {
         self.refused.inc_by(changes.refused.len() as u64);
-
-        for row in &changes.expired {
-            self.expired.inc();
-            output::note(&format!("warning: row {} has expired unsent, and is deleted", row.id));
-        }
 
         let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
         for refusal in &changes.refused {

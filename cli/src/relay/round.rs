@@ -1,5 +1,6 @@
-//! One round: lock, read, send, and write the results. A row is deleted only after the hub has accepted it or
-//! found it expired, so a crash at any point repeats rows with their idempotency keys, and loses none.
+//! One round: lock, read, send, and write the results. A row is deleted only after the hub has accepted it,
+//! or has shown that it is not needed. So a crash at any point repeats rows with their idempotency keys, and
+//! loses none.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use message_hub_client::{Client, source};
 use tokio::time::timeout;
 
 use super::batch::Batch;
-use super::entry::{DefaultSender, MAX_ROW_BYTES, ParsedRow};
+use super::entry::{DefaultSender, MAX_ROW_BYTES, ParsedRow, RowSource};
 use super::error::RoundError;
 use super::monitor::Monitor;
 use super::sender::Sender;
@@ -118,7 +119,7 @@ impl Relay {
         // Otherwise, a relay that starts on another service's table would send the rows there as its own.
         self.reporter.wait_for_first_report().await;
         let mut outcome =
-            if is_idle { RoundOutcome::default() } else { self.relay_rows(&mut open.table, &sender).await? };
+            if is_idle { RoundOutcome::default() } else { self.relay_rows(open, &sender).await? };
         self.sender = Some(sender);
 
         if open.summary.may_hide_rows {
@@ -127,9 +128,14 @@ impl Relay {
         Ok(outcome)
     }
 
-    async fn relay_rows(&mut self, table: &mut Table, sender: &Sender) -> Result<RoundOutcome, RoundError> {
+    async fn relay_rows(
+        &mut self,
+        open: &mut OpenTable,
+        sender: &Sender,
+    ) -> Result<RoundOutcome, RoundError> {
         let mut changes = RowChanges::default();
-        let mut batches = timeout(DATABASE_TIMEOUT, self.read(table, &mut changes)).await??;
+        let mut batches = timeout(DATABASE_TIMEOUT, self.read(open, &mut changes)).await??;
+        let table = &mut open.table;
         let sent_earlier = changes.accepted.len();
 
         // What the hub has responded counts even if a later request fails.
@@ -140,6 +146,7 @@ impl Relay {
                 self.monitor.record_ignored(row, why);
                 ignored += 1;
             }
+            self.monitor.record_expired(batch.expired_rows());
             batch.finish(table.charset(), &mut changes);
         }
         self.monitor.record_sent(changes.accepted.len() - sent_earlier - ignored);
@@ -151,7 +158,6 @@ impl Relay {
 
         let deleted = timeout(DATABASE_TIMEOUT, table.end_round(&mut changes)).await??;
         self.undeleted.retain(|row| !deleted.contains(&row.id));
-        changes.expired.retain(|row| deleted.contains(&row.id));
         self.monitor.record_changes(&changes);
         sent?;
 
@@ -164,11 +170,21 @@ impl Relay {
     }
 
     /// Returns no batch if another relay has the lock. No key is in two batches.
-    async fn read(&self, table: &mut Table, changes: &mut RowChanges) -> Result<Vec<Batch>, outgoing::Error> {
+    async fn read(
+        &self,
+        open: &mut OpenTable,
+        changes: &mut RowChanges,
+    ) -> Result<Vec<Batch>, outgoing::Error> {
+        let OpenTable { table, summary, .. } = open;
         let mut batches = Vec::new();
         if let Some(pending) = table.begin_round(READ_LIMIT).await? {
             let rows = [table.due(READ_LIMIT).await?, table.unblocked(READ_LIMIT).await?, pending];
-            let [due, unblocked, pending] = rows.map(|rows| self.parse_unsent(rows, table, changes));
+            let source = RowSource {
+                sender: self.default_sender(),
+                charset: table.charset(),
+                has_step_records: summary.has_step_records,
+            };
+            let [due, unblocked, pending] = rows.map(|rows| self.parse_unsent(rows, source, changes));
             let pending = block_behind_waiting_rows(pending, table, changes).await?;
             batches.extend([due, unblocked, pending].map(Batch::new));
         }
@@ -178,17 +194,24 @@ impl Relay {
     }
 
     /// Parses the rows, except those that only have to be deleted.
-    fn parse_unsent(&self, rows: Vec<Row>, table: &Table, changes: &mut RowChanges) -> Vec<ParsedRow> {
+    fn parse_unsent(
+        &self,
+        rows: Vec<Row>,
+        source: RowSource<'_>,
+        changes: &mut RowChanges,
+    ) -> Vec<ParsedRow> {
         let (sent, unsent): (Vec<_>, Vec<_>) =
             rows.into_iter().partition(|row| self.undeleted.contains(&row.id));
         changes.accepted.extend(sent.into_iter().map(|row| row.id));
+        unsent.into_iter().map(|row| ParsedRow::new(row, source)).collect()
+    }
 
-        let sender = match (self.reporter.shared_with(), &self.default_sender) {
+    fn default_sender(&self) -> DefaultSender<'_> {
+        match (self.reporter.shared_with(), &self.default_sender) {
             (Some(other), _) => DefaultSender::SharedWith(other),
             (None, Some(own)) => DefaultSender::Named(own),
             (None, None) => DefaultSender::Token,
-        };
-        unsent.into_iter().map(|row| ParsedRow::new(row, sender, table.charset())).collect()
+        }
     }
 }
 

@@ -1,7 +1,10 @@
 //! A row that starts, signals or aborts a saga: the request for it, and what the response means for the row.
 
+use std::time::Duration;
+
 use hub_core::error::{Code, code};
-use hub_core::id::SagaId;
+use hub_core::id::{SagaId, ServiceName};
+use hub_core::time::Timestamp;
 use hub_types::message_input::MessageContext;
 use hyper::HeaderMap;
 use hyper::header::HeaderValue;
@@ -10,10 +13,13 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::entry::{DefaultSender, Fields, Refusal, parse_object, with_sender};
+use super::entry::{CORRECT_OR_DELETE, DefaultSender, Fields, Refusal, RowSource, parse_object, with_sender};
 
 /// A row with one of these fields is about a saga.
 pub(super) const SAGA_FIELDS: [&str; 3] = ["saga", "saga_signal", "saga_abort"];
+
+/// A start that is written this soon after its saga has begun is no reaction to that saga's end.
+const DOUBLE_CLICK: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -35,8 +41,27 @@ pub(super) struct SagaRequest {
     pub(super) idempotency_key: String,
     call: Call,
     headers: HeaderMap,
-    /// Whether it is a start whose idempotency key may be meant as the saga's name.
-    may_repeat_name: bool,
+    intent: Intent,
+}
+
+/// What a row asks for, as far as that decides whether it may be deleted without an effect.
+#[derive(Clone, Debug)]
+enum Intent {
+    Start {
+        /// Whether its idempotency key may be meant as the saga's name.
+        may_repeat_name: bool,
+        written_at: Option<Timestamp>,
+    },
+    /// A signal that lets the saga go on. It may confirm work, such as a payment.
+    Confirm {
+        /// Whether the SDK has locked the step's record in this database. A compensation that uses the same
+        /// database then sees what the signal's transaction has written.
+        is_recorded: bool,
+        /// The service of the table, unless that is the token's.
+        service: Option<ServiceName>,
+    },
+    Reject,
+    Abort,
 }
 
 /// What becomes of a row after the hub's response.
@@ -45,10 +70,13 @@ pub(super) enum SagaOutcome {
     Accepted,
     /// The row has had no effect, and needs no operator.
     Ignored(Ignored),
-    /// No saga or step is known that it could be for.
-    Unknown(Problem),
+    /// Nobody has acted on what the row carries, and a retry would not change that.
+    Unhandled {
+        cause: String,
+        cure: &'static str,
+    },
     /// Like a message that is refused.
-    Refused(Problem),
+    Refused(Box<Problem>),
 }
 
 /// Why a row is done without an effect.
@@ -72,8 +100,9 @@ impl SagaRequest {
     pub(super) fn parse(
         text: &str,
         context: &MessageContext,
-        sender: DefaultSender<'_>,
+        source: RowSource<'_>,
     ) -> Result<Self, Refusal> {
+        let sender = source.sender;
         let row: SagaRow<'_> =
             serde_json::from_str(text).map_err(|error| format!("the row of a saga is not valid: {error}"))?;
 
@@ -87,7 +116,7 @@ impl SagaRequest {
                     .into());
             }
         };
-        let may_repeat_name = row.saga.is_some() && (row.key.is_none() || row.idempotency_key.is_some());
+        let intent = row.intent(context, source);
 
         let key = row.idempotency_key.or_else(|| context.idempotency_key.clone()).unwrap_or_default();
         if key.is_empty() || !key.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
@@ -98,7 +127,7 @@ impl SagaRequest {
 
         // In quotes, a key keeps its spaces and its own quotes.
         let call = call.key(Some(json!(key).to_string()));
-        Ok(Self { idempotency_key: key, call, headers: trace_headers(context), may_repeat_name })
+        Ok(Self { idempotency_key: key, call, headers: trace_headers(context), intent })
     }
 
     /// Asks each node at most once. A refused row has its own backoff, and must not hold up the others.
@@ -110,7 +139,7 @@ impl SagaRequest {
             Ok(response) => self.after_success(&response),
             // This includes a 403: a token without the scope for sagas still sends messages.
             Err(Error::Refused(problem)) if problem.status != 401 && problem.status < 500 => {
-                Ok(after_refusal(*problem))
+                Ok(self.after_refusal(*problem))
             }
             Err(error) => Err(error),
         }
@@ -121,49 +150,99 @@ impl SagaRequest {
         struct Saga {
             id: SagaId,
             status: String,
+            created_at: Timestamp,
         }
 
-        if !self.may_repeat_name || response.header("idempotent-replayed").is_none() {
+        let Intent::Start { may_repeat_name: true, written_at } = self.intent else {
+            return Ok(SagaOutcome::Accepted);
+        };
+        if response.header("idempotent-replayed").is_none() {
             return Ok(SagaOutcome::Accepted);
         }
-        let Saga { id, status } = response.json()?;
+        let Saga { id, status, created_at } = response.json()?;
         if status != "compensated" {
             return Ok(SagaOutcome::Accepted);
         }
 
-        let detail = format!(
-            "its idempotency key is that of the compensated saga {id}, so it starts no other: if it is meant as a new attempt, name the saga with `key` alone"
-        );
-        Ok(SagaOutcome::Ignored(Ignored { reason: COMPENSATED_REPEAT, detail }))
+        let cause =
+            format!("its idempotency key is that of the compensated saga {id}, so it starts no other");
+        Ok(if written_at.is_some_and(|at| at <= created_at.plus(DOUBLE_CLICK)) {
+            SagaOutcome::Ignored(Ignored { reason: COMPENSATED_REPEAT, detail: cause })
+        } else {
+            let cure = "delete it, or for a new attempt name the saga with `key` alone and set retry_at";
+            SagaOutcome::Unhandled { cause, cure }
+        })
+    }
+
+    fn after_refusal(&self, problem: Problem) -> SagaOutcome {
+        let is = |code: Code| problem.code == code.to_string();
+        let member = |name: &str| problem.raw.as_ref().map_or(&Value::Null, |body| &body[name]);
+
+        let saga = member("saga_id").as_str().filter(|_| !is(code::SAGA_KEY_HELD));
+        let saga = saga.map(|id| format!(" (saga {id})")).unwrap_or_default();
+        let detail = format!("{}{saga}", problem.detail.as_deref().unwrap_or(&problem.title));
+        let ignored = |reason| SagaOutcome::Ignored(Ignored { reason, detail: detail.clone() });
+        let unhandled = |cure| SagaOutcome::Unhandled { cause: format!("{}: {detail}", problem.code), cure };
+
+        match &self.intent {
+            Intent::Start { .. } if is(code::SAGA_KEY_HELD) && member("saga_compensating") != true => {
+                if member("saga_equal") == true {
+                    ignored(KEY_HELD)
+                } else {
+                    unhandled(
+                        "it differs from that saga, so delete it, or give it another key and set retry_at",
+                    )
+                }
+            }
+            Intent::Confirm { is_recorded: true, service }
+                if is(code::SIGNAL_LATE)
+                    && let Some(target) = member("compensated_by").as_str()
+                    && service.as_ref().is_none_or(|own| own.as_str() == target) =>
+            {
+                ignored(LATE_SIGNAL)
+            }
+            Intent::Confirm { .. } if is(code::SIGNAL_LATE) || is(code::SIGNAL_CONFLICT) => {
+                unhandled("make sure that what it confirms, such as a payment, is undone, and then delete it")
+            }
+            Intent::Reject if is(code::SIGNAL_LATE) => ignored(LATE_SIGNAL),
+            Intent::Reject if is(code::SIGNAL_CONFLICT) => match member("saga_status").as_str() {
+                Some("compensating" | "compensated") => ignored(OTHER_SIGNAL),
+                _ => unhandled("abort the saga or undo its work if the rejection holds, and then delete it"),
+            },
+            // A conflict that names a message passes with the end of that message's attempt.
+            Intent::Abort if is(code::SAGA_CONFLICT) && problem.message_id.is_none() => ignored(LATE_ABORT),
+            _ if is(code::NO_SAGA) || problem.errors.iter().any(|field| field.pointer == "/step") => {
+                SagaOutcome::Unhandled { cause: problem.to_string(), cure: CORRECT_OR_DELETE }
+            }
+            _ => SagaOutcome::Refused(Box::new(problem)),
+        }
     }
 }
 
-fn after_refusal(problem: Problem) -> SagaOutcome {
-    let is = |code: Code| problem.code == code.to_string();
-    let member = |name: &str| problem.raw.as_ref().map_or(&Value::Null, |body| &body[name]);
-
-    let reason = if is(code::SAGA_KEY_HELD) && member("saga_compensating") != true {
-        KEY_HELD
-    } else if is(code::SIGNAL_LATE) {
-        LATE_SIGNAL
-    } else if is(code::SIGNAL_CONFLICT) {
-        OTHER_SIGNAL
-    } else if is(code::SAGA_CONFLICT) && problem.message_id.is_none() {
-        // A conflict that names a message passes with the end of that message's attempt.
-        LATE_ABORT
-    } else if is(code::NO_SAGA) || problem.errors.iter().any(|field| field.pointer == "/step") {
-        return SagaOutcome::Unknown(problem);
-    } else {
-        return SagaOutcome::Refused(problem);
-    };
-
-    let saga = member("saga_id").as_str().filter(|_| reason != KEY_HELD).map(|id| format!(" (saga {id})"));
-    let detail =
-        format!("{}{}", problem.detail.as_deref().unwrap_or(&problem.title), saga.unwrap_or_default());
-    SagaOutcome::Ignored(Ignored { reason, detail })
-}
-
 impl SagaRow<'_> {
+    fn intent(&self, context: &MessageContext, source: RowSource<'_>) -> Intent {
+        #[derive(Deserialize)]
+        struct Signal {
+            reject: Option<String>,
+        }
+        let rejects = |signal: &RawValue| {
+            serde_json::from_str::<Signal>(signal.get()).is_ok_and(|signal| signal.reject.is_some())
+        };
+
+        match (self.saga, self.saga_signal) {
+            (Some(_), _) => Intent::Start {
+                may_repeat_name: self.key.is_none() || self.idempotency_key.is_some(),
+                written_at: context.written_at,
+            },
+            (None, Some(signal)) if rejects(signal) => Intent::Reject,
+            (None, Some(_)) => Intent::Confirm {
+                is_recorded: self.saga_id.is_some() && source.has_step_records,
+                service: if let DefaultSender::Named(own) = source.sender { Some(own.clone()) } else { None },
+            },
+            (None, None) => Intent::Abort,
+        }
+    }
+
     fn start(&self, saga: &RawValue, sender: DefaultSender<'_>) -> Result<Call, Refusal> {
         if self.saga_id.is_some() {
             return Err("`saga_id` is only for a signal or an abort: the hub chooses the id"
@@ -244,7 +323,7 @@ mod tests {
             correlation_id: Some("order ä".to_owned()),
             ..MessageContext::default()
         };
-        SagaRequest::parse(text, &context, DefaultSender::Named(&"shop".parse().unwrap()))
+        SagaRequest::parse(text, &context, RowSource::of(DefaultSender::Named(&"shop".parse().unwrap())))
     }
 
     #[test]
@@ -290,6 +369,41 @@ mod tests {
 
             assert_eq!(call.path, format!("/api/v1/sagas{path}").replace("ID", id));
             assert_eq!(call.body.unwrap_or_default(), body);
+        }
+    }
+
+    #[test]
+    fn a_row_without_an_effect_is_deleted_only_if_somebody_has_acted_on_it() {
+        const START: &str = r#"{"saga": {}, "key": "7"}"#;
+        const BY_KEY: &str = r#"{"saga_signal": {"step": "pay"}, "key": "7"}"#;
+        const BY_ID: &str =
+            r#"{"saga_signal": {"step": "pay"}, "saga_id": "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"}"#;
+        const REJECT: &str = r#"{"saga_signal": {"step": "pay", "reject": "no"}, "key": "7"}"#;
+
+        for (row, code, members, expected) in [
+            (START, code::SAGA_KEY_HELD, json!({"saga_equal": true}), KEY_HELD),
+            (START, code::SAGA_KEY_HELD, json!({}), "stays"),
+            (START, code::SAGA_KEY_HELD, json!({"saga_equal": true, "saga_compensating": true}), "retried"),
+            (BY_KEY, code::SIGNAL_LATE, json!({"compensated_by": "shop"}), "stays"),
+            (BY_ID, code::SIGNAL_LATE, json!({"compensated_by": "shop"}), LATE_SIGNAL),
+            (BY_ID, code::SIGNAL_LATE, json!({"compensated_by": "payments"}), "stays"),
+            (BY_ID, code::SIGNAL_LATE, json!({}), "stays"),
+            (BY_ID, code::SIGNAL_CONFLICT, json!({"saga_status": "compensated"}), "stays"),
+            (REJECT, code::SIGNAL_LATE, json!({}), LATE_SIGNAL),
+            (REJECT, code::SIGNAL_CONFLICT, json!({"saga_status": "compensated"}), OTHER_SIGNAL),
+            (REJECT, code::SIGNAL_CONFLICT, json!({"saga_status": "completed"}), "stays"),
+            (r#"{"saga_abort": {}, "key": "7"}"#, code::SAGA_CONFLICT, json!({}), LATE_ABORT),
+        ] {
+            let problem =
+                Problem { code: code.to_string(), raw: Some(members.clone()), ..Problem::default() };
+            let fate = match parse(row).unwrap().after_refusal(problem) {
+                SagaOutcome::Ignored(ignored) => ignored.reason,
+                SagaOutcome::Unhandled { .. } => "stays",
+                SagaOutcome::Refused(_) => "retried",
+                SagaOutcome::Accepted => "accepted",
+            };
+
+            assert_eq!(fate, expected, "{row} after {code} with {members}");
         }
     }
 

@@ -142,9 +142,7 @@ impl Sender {
 /// Whether a request with one row was refused for that row or its target, so that other rows may pass.
 fn concerns_row(problem: &Problem) -> bool {
     let policies = problem.raw.as_ref().map(|body| &body["violated-policies"]);
-    let is_invalid = matches!(problem.status, 400 | 422)
-        && !problem.code.is_empty()
-        && problem.errors.iter().all(|field| field.pointer != "/contexts");
+    let is_invalid = matches!(problem.status, 400 | 422) && !problem.code.is_empty();
 
     is_invalid || problem.status == 413 || policies == Some(&json!(["target"]))
 }

@@ -44,11 +44,13 @@ pub struct Draft {
     pub depth: Option<usize>,
     /// Errors found while parsing.
     pub errors: Vec<FieldError>,
+    /// From when `delay_seconds` and `ttl_seconds` count, if that is before the request.
+    pub written_at: Option<Timestamp>,
 }
 
 impl From<MessageInput> for Draft {
     fn from(input: MessageInput) -> Self {
-        Self { input, depth: None, errors: Vec::new() }
+        Self { input, depth: None, errors: Vec::new(), written_at: None }
     }
 }
 
@@ -57,7 +59,7 @@ impl Draft {
     /// [`Self::errors`]; an error means that the text is not JSON at all.
     pub fn parse(text: &str) -> Result<Self, JsonError> {
         let shape = json::scan_first(text, usize::MAX, MAX_FIELDS)?;
-        let mut draft = Self { input: MessageInput::default(), depth: Some(shape.depth), errors: Vec::new() };
+        let mut draft = Self { depth: Some(shape.depth), ..MessageInput::default().into() };
         if shape.root != RootKind::Object {
             draft.errors.push(FieldError::invalid("", "must be an object"));
             return Ok(draft);
@@ -133,7 +135,8 @@ impl Draft {
             tenant,
         } = self.input;
 
-        let mut validator = Validator { limits, now, errors: self.errors, expired: None };
+        let written_at = self.written_at.map_or(now, |at| at.min(now));
+        let mut validator = Validator { limits, now, written_at, errors: self.errors, expired: None };
         let sender = match sender_service {
             None => sender.cloned(),
             given => validator.name("/sender_service", given),
@@ -301,6 +304,7 @@ fn member_name(quoted: &str) -> Option<Cow<'_, str>> {
 struct Validator<'a> {
     limits: &'a Limits,
     now: Timestamp,
+    written_at: Timestamp,
     errors: Vec<FieldError>,
     /// Why no delivery can begin before the message expires.
     expired: Option<FieldError>,
@@ -441,7 +445,7 @@ impl Validator<'_> {
         number
     }
 
-    /// Reads a time that is given either as such or in seconds from now.
+    /// Reads a time that is given either as such or in seconds from when the message was written.
     fn timestamp(
         &mut self,
         at: (&'static str, Option<String>),
@@ -465,7 +469,7 @@ impl Validator<'_> {
                 if seconds.is_none() {
                     self.reject(pointer, format!("must be {} to {}", allowed.start(), allowed.end()));
                 }
-                seconds.map(|seconds| (self.now.plus(Duration::from_secs(seconds)), pointer))
+                seconds.map(|seconds| (self.written_at.plus(Duration::from_secs(seconds)), pointer))
             }
             _ => None,
         }

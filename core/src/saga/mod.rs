@@ -11,6 +11,7 @@ mod end;
 mod instruction;
 mod observation;
 mod record;
+mod repeat;
 mod signal;
 mod table;
 #[cfg(test)]

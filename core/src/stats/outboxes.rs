@@ -167,7 +167,7 @@ impl Outboxes {
                 OutboxStatus::Failing
             } else if self.shared_with(&relay.service, report).is_some() {
                 OutboxStatus::Shared
-            } else if is_long(report.oldest_seconds) {
+            } else if report.unretried_rows > 0 || is_long(report.oldest_seconds) {
                 OutboxStatus::Stuck
             } else {
                 OutboxStatus::Working
@@ -258,6 +258,16 @@ mod tests {
         last.report.refused_rows = 1;
 
         assert_eq!(status(&[last]), Some(OutboxStatus::Stuck));
+    }
+
+    #[test]
+    fn a_row_that_gets_no_retry_needs_an_operator_at_once() {
+        let mut relay = running("a", 1);
+        relay.report.refused_rows = 1;
+        assert_eq!(status(&[relay.clone()]), Some(OutboxStatus::Working));
+
+        relay.report.unretried_rows = 1;
+        assert_eq!(status(&[relay]), Some(OutboxStatus::Stuck));
     }
 
     #[test]

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use crate::time::Timestamp;
+
 /// What the headers say for a single message, for one message of a batch. Each field defaults to the
 /// request's header. A repeat may have another trace and correlation id; invalid ones are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
@@ -27,6 +29,11 @@ pub struct MessageContext {
     pub tracestate: Option<String>,
     /// Becomes `metadata.correlation_id`, unless the message brings its own.
     pub correlation_id: Option<String>,
+    /// When the sender wrote a message that it has held since, as in an outbox. `delay_seconds` and
+    /// `ttl_seconds` count from then. A time in the future means now, and a repeat may have another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
+    pub written_at: Option<Timestamp>,
 }
 
 /// A message to send.

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 use crate::id::ServiceName;
 
 /// The state of one relay. It holds nothing of what the rows say.
-// The client has released it, so it cannot get new fields. The API has `RelayReportBody`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"relay_id": "5f0c", "service": "character", "rows": 3, "refused_rows": 1, "oldest_seconds": 12, "failing_seconds": 0, "stopped": false})))]
@@ -26,6 +25,9 @@ pub struct RelayReportInput {
     pub rows: u32,
     /// Those of them that the hub has refused.
     pub refused_rows: u32,
+    /// Those of the refused rows that get no retry.
+    #[serde(default)]
+    pub unretried_rows: u32,
     /// The age of the first row.
     pub oldest_seconds: u32,
     /// For how long its rounds have failed.

@@ -17,6 +17,10 @@ pub(super) struct Dialect {
     pub(super) message_size: &'static str,
     /// The seconds since `created_at`.
     pub(super) age: &'static str,
+    /// `created_at` in seconds since the epoch.
+    pub(super) created: &'static str,
+    /// Whether the database has the table in which the SDKs record the steps of sagas.
+    pub(super) has_step_records: &'static str,
     /// The end of an item's `backoff_seconds`; null if that is null.
     pub(super) backoff_end: &'static str,
     /// Comparable with `backoff_end`.
@@ -40,6 +44,8 @@ pub(super) const POSTGRES: Dialect = Dialect {
     message_size: "octet_length(message::text)",
     // An infinite time cannot be subtracted.
     age: "extract(epoch FROM now())::float8 - extract(epoch FROM created_at::timestamptz)::float8",
+    created: "extract(epoch FROM created_at::timestamptz)::float8",
+    has_step_records: "to_regclass('hub_saga_step') IS NOT NULL",
     backoff_end: "statement_timestamp() + (value ->> 'backoff_seconds')::float8 * interval '1 second'",
     now: "now()",
     skip_locked: "FOR UPDATE SKIP LOCKED",
@@ -54,6 +60,8 @@ pub(super) const SQLITE: Dialect = Dialect {
     key_hex: "hex(substr(CAST(o.idempotency_key AS BLOB), -255))",
     message_size: "octet_length(message)",
     age: "unixepoch('subsec') - unixepoch(created_at, 'auto', 'subsec')",
+    created: "CAST(unixepoch(created_at, 'auto', 'subsec') AS REAL)",
+    has_step_records: "EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'hub_saga_step')",
     backoff_end: "datetime('now', 'subsec', (value ->> 'backoff_seconds') || ' seconds')",
     now: "datetime('now', 'subsec')",
     skip_locked: "",

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Instant;
 
 use hub_core::message::MessageContext;
+use hub_core::time::Timestamp;
 use serde::Serialize;
 use serde_json::json;
 
@@ -42,7 +43,7 @@ pub struct Row {
     pub message: Vec<u8>,
     /// The end of such a message.
     pub message_end: Option<Vec<u8>>,
-    /// Its key, trace and correlation id, as far as they are UTF-8.
+    /// Its key, trace, correlation id and `created_at`, as far as they can be read.
     pub context: MessageContext,
     /// How often it was refused.
     pub attempts: u32,
@@ -64,9 +65,7 @@ pub struct ReadLimit {
 pub struct RowChanges {
     /// The rows to delete because the hub has them.
     pub accepted: Vec<RowId>,
-    /// The rows to delete because their `expires_at` has passed.
-    pub expired: Vec<RowId>,
-    /// The rows to try again.
+    /// The rows that stay, with the reason.
     pub refused: Vec<RefusedRow>,
     /// The rows that wait for an earlier one.
     pub blocked: Vec<BlockedRow>,
@@ -110,12 +109,16 @@ pub struct Summary {
     pub rows: u32,
     /// The refused ones, likewise.
     pub refused_rows: u32,
+    /// The refused ones that get no retry, likewise.
+    pub unretried_rows: u32,
     /// The id of the first row.
     pub first_id: Option<i64>,
     /// Its age; 0 without rows.
     pub oldest_seconds: f64,
     /// Whether there may be rows that the relay cannot see.
     pub may_hide_rows: bool,
+    /// Whether the database has the table `hub_saga_step`.
+    pub has_step_records: bool,
 }
 
 /// A connection to the table.
@@ -144,19 +147,24 @@ impl Table {
             )
         };
         let sql = format!(
-            "SELECT CAST(id AS BIGINT), {}, {}, {} FROM hub_outgoing o ORDER BY o.id LIMIT 1",
+            "SELECT CAST(id AS BIGINT), {}, {}, {}, {} FROM hub_outgoing o ORDER BY o.id LIMIT 1",
             self.connection.dialect().age,
             count("ORDER BY id"),
             count("WHERE status = 'refused' ORDER BY retry_at"),
+            count("WHERE status = 'refused' AND retry_at IS NULL ORDER BY retry_at"),
         );
-        let first: Option<(Option<i64>, Option<f64>, i32, i32)> =
-            self.connection.fetch(sql, None).await?.pop();
+        let first =
+            self.connection.fetch::<(Option<i64>, Option<f64>, i32, i32, i32)>(sql, None).await?.pop();
+        let sql = format!("SELECT {}", self.connection.dialect().has_step_records);
+        let has_step_records = self.connection.fetch::<(bool,)>(sql, None).await?.contains(&(true,));
         self.connection.commit().await?;
 
-        let (first_id, age, rows, refused_rows) = first.unwrap_or_default();
+        let (first_id, age, rows, refused_rows, unretried_rows) = first.unwrap_or_default();
         Ok(Summary {
             rows: rows.unsigned_abs(),
             refused_rows: refused_rows.unsigned_abs(),
+            unretried_rows: unretried_rows.unsigned_abs(),
+            has_step_records,
             first_id,
             oldest_seconds: age.unwrap_or_default().max(0.0),
             ..table
@@ -319,18 +327,16 @@ impl Table {
             "DELETE FROM hub_outgoing WHERE id IN (SELECT o.id FROM {items} CROSS JOIN hub_outgoing o WHERE {is_item} {skip_locked}) \
              RETURNING CAST(id AS BIGINT)"
         );
-        let ended: Vec<_> = changes.accepted.iter().chain(&changes.expired).collect();
 
         let mut deleted = HashSet::new();
-        let mut parts = vec![ended.as_slice()];
+        let mut parts = vec![changes.accepted.as_slice()];
         while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
             match (self.connection.try_write(sql.clone(), &json!(part).to_string()).await, part) {
-                (Err(Error::Constraint(cause)), &[row]) => {
-                    let fate = if changes.expired.contains(row) { "has expired" } else { "is sent" };
+                (Err(Error::Constraint(cause)), [row]) => {
                     changes.refused.push(RefusedRow {
                         row: row.clone(),
                         blocked_key: None,
-                        reason: format!("the row {fate}, but cannot be deleted: {cause}"),
+                        reason: format!("the row is sent, but cannot be deleted: {cause}"),
                         attempts: 1,
                         backoff_seconds: None,
                     });
@@ -428,11 +434,11 @@ impl Table {
 }
 
 type Bytes = Option<Vec<u8>>;
-type Columns = (i64, String, Bytes, Bytes, Bytes, Bytes, Bytes, Bytes, Option<i64>);
+type Columns = (i64, String, Bytes, Bytes, Bytes, Bytes, Bytes, Bytes, Option<i64>, Option<f64>);
 
 /// Selects [`Columns`] in forms that decode, whatever a row holds.
 fn select_rows(dialect: &Dialect, bytes: fn(&str) -> String, status: &str, limit: ReadLimit) -> String {
-    let Dialect { items, key_hex, message_size, .. } = dialect;
+    let Dialect { items, key_hex, message_size, created, .. } = dialect;
     let message = bytes("message");
     let is_too_large = format!("{message_size} > {}", limit.message_bytes);
     let context = ["idempotency_key", "traceparent", "tracestate", "correlation_id"]
@@ -443,14 +449,14 @@ fn select_rows(dialect: &Dialect, bytes: fn(&str) -> String, status: &str, limit
         "SELECT CAST(id AS BIGINT), {key_hex}, \
             CASE WHEN {is_too_large} THEN substr({message}, 1, {EXCERPT_BYTES}) ELSE {message} END, \
             CASE WHEN {is_too_large} THEN substr({message}, length({message}) - {EXCERPT_BYTES}) END, {}, \
-            CASE status WHEN 'refused' THEN CAST(attempts AS BIGINT) END \
+            CASE status WHEN 'refused' THEN CAST(attempts AS BIGINT) END, {created} \
          FROM hub_outgoing o WHERE id IN (SELECT CAST(value AS BIGINT) FROM {items}) AND status || '' = '{status}'",
         context.join(", "),
     )
 }
 
 fn to_row(
-    (id, key_hex, message, message_end, key, traceparent, tracestate, correlation_id, attempts): Columns,
+    (id, key_hex, message, message_end, key, traceparent, tracestate, correlation_id, attempts, created): Columns,
 ) -> Row {
     let text = |bytes: Bytes| String::from_utf8(bytes?).ok();
     Row {
@@ -462,8 +468,16 @@ fn to_row(
             traceparent: text(traceparent),
             tracestate: text(tracestate),
             correlation_id: text(correlation_id),
+            written_at: created.and_then(written_at),
         },
         // One more must still fit into the column.
         attempts: attempts.unwrap_or_default().clamp(0, i64::from(i32::MAX - 1)) as u32,
     }
+}
+
+/// SQLite's `CURRENT_TIMESTAMP` cuts off the fraction of a second. The end of that second lets no row expire
+/// or become due early.
+fn written_at(seconds: f64) -> Option<Timestamp> {
+    let latest = if seconds.fract() == 0.0 { seconds + 1.0 } else { seconds };
+    latest.is_finite().then(|| Timestamp::from_millis((latest * 1_000.0).ceil() as i64))
 }

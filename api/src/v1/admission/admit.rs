@@ -207,6 +207,7 @@ impl<'a> Admission<'a> {
     ) -> Result<AdmissionResult, Problem> {
         // Check the fields, and that the caller may send as this sender.
         self.scope.check(&mut draft);
+        draft.written_at = context.written_at;
         if self.waits {
             prepare_wait(&mut draft, self.scope);
         }

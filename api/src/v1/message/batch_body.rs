@@ -49,7 +49,7 @@ pub(super) fn split_json(text: &str, max: usize) -> Result<(Vec<&str>, Vec<Messa
 
 fn parse_context(item: &RawValue) -> Result<MessageContext, &'static str> {
     let context: MessageContext = serde_json::from_str(item.get())
-        .map_err(|_| "must be an object with any of the strings idempotency_key, traceparent, tracestate and correlation_id")?;
+        .map_err(|_| "must be an object with any of the strings idempotency_key, traceparent, tracestate and correlation_id, and the time written_at")?;
     if !context.idempotency_key.as_deref().is_none_or(IdempotencyKey::is_valid) {
         return Err("must have an idempotency_key of 1 to 255 characters, or none");
     }

@@ -11,7 +11,7 @@ use hub_core::control::{Command, Refusal, SagaCommand};
 use hub_core::error::{FieldError, code};
 use hub_core::id::{RequestId, StepName};
 use hub_core::port::Consistency;
-use hub_core::saga::{MAX_SIGNAL_BYTES, Refused, Saga, Signal, SignalContent};
+use hub_core::saga::{MAX_SIGNAL_BYTES, Outcome, Refused, Saga, Signal, SignalContent, Step};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -195,7 +195,9 @@ async fn signal_found(
             }
             Err(refused @ Refused::LateSignal { status }) => {
                 record_late(hub, &saga, name, &signal).await?;
-                Err(Problem::from(refused).saga(saga.id, status))
+                let is_own = change.caller.0.may_send_as(&step.target);
+                let compensated_by = (is_own && undoes(&saga, index, step)).then(|| step.target.clone());
+                Err(Problem::from(refused).saga(saga.id, status).compensated_by(compensated_by))
             }
             Err(refused @ Refused::OtherSignal { status }) => {
                 Err(Problem::from(refused).saga(saga.id, status))
@@ -209,6 +211,13 @@ async fn signal_found(
     } else {
         change.audited(hub, "saga.signal", saga.id, work).await
     }
+}
+
+/// Whether a saga that compensates sends the compensation of this step, or has sent it.
+fn undoes(saga: &Saga, index: usize, step: &Step) -> bool {
+    let mut moves = saga.history.iter().chain([&saga.current]).filter(|one| one.step == index);
+    step.compensation.is_some()
+        && moves.any(|one| one.report.as_ref().is_none_or(|report| report.outcome != Outcome::NotSent))
 }
 
 /// Returns the saga with the signal, or its refusal.

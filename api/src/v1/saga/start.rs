@@ -9,7 +9,7 @@ use axum::http::header::LOCATION;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use hub_core::access::Scope;
-use hub_core::control::{Command, SagaCommand};
+use hub_core::control::{Command, Refusal, SagaCommand};
 use hub_core::id::{SagaId, ServiceName};
 use hub_core::message::Priority;
 use hub_core::saga::{MAX_DEFINITION_BYTES, RETENTION, Refused};
@@ -106,13 +106,17 @@ pub(super) async fn start(
     })?);
     drop(body);
 
+    let newest = match definition.sender().zip(definition.key.as_deref()) {
+        Some((sender, key)) => FoundSaga::newest_with_key(&hub, sender, key, deadline).await?,
+        None => None,
+    };
+    let holder = newest.map(|newest| newest.saga).filter(|saga| saga.holds_key());
+    let equal_holder =
+        holder.as_ref().filter(|holder| definition.repeats(&holder.definition)).map(|holder| holder.id);
+
     // As above, the state machine knows the holder of a key only until a minute after its end.
-    if let Some((sender, key)) = definition.sender().zip(definition.key.as_deref())
-        && let Some(newest) = FoundSaga::newest_with_key(&hub, sender, key, deadline).await?
-        && newest.saga.ended_at().is_some()
-        && newest.saga.holds_key()
-    {
-        return Err(Refused::key_held_by(&newest.saga).into());
+    if let Some(holder) = holder.filter(|holder| holder.ended_at().is_some()) {
+        return Err(Problem::from(Refused::key_held_by(&holder)).saga_equal(equal_holder.is_some()));
     }
 
     let actions = definition.steps.iter().filter_map(|step| step.action.as_ref());
@@ -120,7 +124,12 @@ pub(super) async fn start(
     let rate_limits = check_rate_limits(&hub, &caller, targets.into_iter(), true).await?;
     let id = SagaId(hub.ids.message_id(hub.clock.now()).0);
     let command = Command::Saga(SagaCommand::Start { id, definition, limits: hub.options.get().saga_limits });
-    let found = FoundSaga::from_change(submit(&hub, hub.ids.request_id(), command, deadline).await??)?;
+    let found = match submit(&hub, hub.ids.request_id(), command, deadline).await? {
+        Err(Refusal::Saga(refused @ Refused::KeyHeld { holder, .. })) => {
+            return Err(Problem::from(refused).saga_equal(equal_holder == Some(holder)));
+        }
+        changed => FoundSaga::from_change(changed?)?,
+    };
     let is_repeat = found.saga.id != id;
     require_same_tenant(tenant.as_deref(), tenant_of_saga(&found))?;
     rate_limits.add_headers(respond(&hub, &caller, found, is_repeat, long_poll).await)

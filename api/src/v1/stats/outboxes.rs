@@ -99,6 +99,10 @@ fn explain(service: &ServiceName, outbox: &Outbox) -> String {
         OutboxStatus::Stuck if outbox.report.stopped => {
             format!("the relay of {service} was stopped while rows of its outbox were stuck: start it again")
         }
+        OutboxStatus::Stuck if outbox.report.unretried_rows > 0 => format!(
+            "the outbox of {service} has refused rows that get no retry, such as a late signal or an expired message: read \
+             last_error in its table hub_outgoing, act on what the rows say, and then delete or correct them"
+        ),
         OutboxStatus::Stuck if outbox.report.refused_rows > 0 => format!(
             "the outbox of {service} has refused rows: read last_error in its table hub_outgoing, then remove the cause, or correct \
              or delete the rows"

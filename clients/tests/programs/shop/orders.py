@@ -95,13 +95,13 @@ def provider_steps(checkout: ProviderCheckout) -> list[SagaStepInput]:
 
 
 @app.post("/checkouts")
-async def check_out(checkout: ProviderCheckout) -> None:
+async def check_out(checkout: ProviderCheckout, click: int = 0) -> None:
     async with sessions.begin() as session:
         await session.merge(Order(id=checkout.id))
         outgoing(session).start_saga(
             provider_steps(checkout),
             key=f"order-{checkout.id}",
-            idempotency_key=checkout.request_id,
+            idempotency_key=f"{checkout.request_id}-{click}",
             on_end={"message_type": "checkout.ended", "context": checkout.id},
         )
 
