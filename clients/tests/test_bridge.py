@@ -10,6 +10,8 @@ import socket
 import time
 from collections import defaultdict
 from contextlib import ExitStack
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 from functools import partial
 
 import pytest
@@ -46,8 +48,16 @@ def authorization(server):
 # --- What carries over ---
 
 
-def test_properties_and_text_headers_reach_the_hub(server, broker, start, queue, target):
-    headers = TRACE | {"hub-tenant": "acme", "hub-sender": "other", "key": 7, "city": "Köln", "list": [1]}
+def test_properties_and_headers_reach_the_hub(server, broker, start, queue, target):
+    headers = TRACE | {
+        "hub-tenant": "acme",
+        "hub-sender": "other",
+        "key": 7,
+        "city": "Köln",
+        "CC": ["nobody"],
+    }
+    typed = {"list": [1], "urgent": True, "nothing": None, "table": {"a": "b"}}
+    headers |= typed | {"price": Decimal("-1.25"), "at": datetime(2027, 1, 1, tzinfo=UTC), "raw": b"\xff"}
     broker.publish(queue, EXACT_JSON, type="placed", message_id="1", correlation_id="o7", headers=headers)
 
     with start(server.env, to_hub(queue, target, **KEYED)):
@@ -58,26 +68,34 @@ def test_properties_and_text_headers_reach_the_hub(server, broker, start, queue,
     assert EXACT_JSON in response.content
     assert (message["sender_service"], message["message_type"]) == ("legacy", "placed")
     assert (message["tenant"], message["ordering_key"]) == ("acme", "7")
-    assert message["metadata"] == {"city": "Köln", "correlation_id": "o7"}
+    assert message["metadata"] == typed | {
+        "key": 7,
+        "city": "Köln",
+        "price": -1.25,
+        "at": 1_798_761_600,
+        "raw": "%FF",
+        "correlation_id": "o7",
+        "content_type": "application/json",
+    }
     assert TRACE_ID in message["traceparent"]
     assert message["tracestate"] == TRACE["tracestate"]
 
 
-def test_bare_text_becomes_a_string_whose_type_is_the_routing_key_or_the_queue(
+def test_a_bare_message_has_the_content_type_of_its_route_and_the_routing_key_or_queue_as_its_type(
     server, broker, start, queue, target
 ):
     exchange = broker.exchange(queue)
     broker.publish("order.placed", '<a b="c"/>', exchange=exchange)
     broker.publish("", "", exchange=exchange)
 
-    with start(server.env, to_hub(queue, target)) as bridge:
+    with start(server.env, to_hub(queue, target, content_type="text/plain")) as bridge:
         received = {one["message_type"]: one["content"] for one in receive(target, 2)}
         assert received == {"order.placed": '<a b="c"/>', queue: ""}
         bridge.expect("no message_id")
         assert bridge.count("without_id") == 2
 
 
-def test_fields_and_text_metadata_reach_the_exchange(server, hub, broker, start, queue, target):
+def test_fields_and_metadata_reach_the_exchange(server, hub, broker, start, queue, target):
     fields = {"sender_service": "shop", "target_service": target.service, "message_type": "placed"}
     fields |= {"tenant": "acme", "ordering_key": "k", "content": "CONTENT"}
     fields["metadata"] = {
@@ -101,6 +119,7 @@ def test_fields_and_text_metadata_reach_the_exchange(server, hub, broker, start,
     assert TRACE_ID in properties.headers.pop("traceparent")
     assert properties.headers == {
         "city": "Köln",
+        "count": 1,
         "hub-ordering-key": "k",
         "hub-sender": "shop",
         "hub-tenant": "acme",
@@ -112,7 +131,7 @@ def test_fields_and_text_metadata_reach_the_exchange(server, hub, broker, start,
 def test_a_repeated_id_arrives_once_for_each_route(server, broker, start, target):
     queues = [broker.queue(), broker.queue()]
     for queue in queues:
-        broker.publish(queue, queue, queue, message_id="1")
+        broker.publish(queue, queue, queue, message_id="1", content_type="text/plain")
 
     with start(server.env, *(to_hub(queue, target) for queue in queues)) as bridge:
         until(lambda: bridge.count("forwarded") + bridge.count("refused") == 4)
@@ -165,10 +184,10 @@ def test_a_repeat_with_another_tracing_header_arrives_once(server, broker, start
     assert receive_contents(target, 10) == list(range(10))
 
 
-def test_text_and_bytes_cross_the_hub_unchanged_on_routes_with_a_content_type(
+def test_text_and_bytes_cross_the_hub_unchanged_on_routes_without_options(
     server, broker, start, queue, target
 ):
-    sink, typed = broker.queue(), {"content_type": "application/json"}
+    sink = broker.queue()
     bodies = {
         "text/plain": b"12345",
         "application/x-protobuf": b"\x08\x96\x01",
@@ -177,7 +196,7 @@ def test_text_and_bytes_cross_the_hub_unchanged_on_routes_with_a_content_type(
     for content_type, body in bodies.items():
         broker.publish(queue, gzip.compress(body), content_type=content_type, content_encoding="gzip")
 
-    with start(server.env, to_hub(queue, target, **typed), from_hub(target, "", routing_key=sink, **typed)):
+    with start(server.env, to_hub(queue, target), from_hub(target, "", routing_key=sink)):
         assert {properties.content_type: body for _, properties, body in broker.take(sink, 3)} == bodies
 
     stored = target.call("GET", f"/messages?target_service={target.service}")["items"]
@@ -194,16 +213,21 @@ def test_a_mapped_routing_key_is_the_one_from_before_a_retry_queue(server, broke
         assert [one["message_type"] for one in receive(target, 1)] == ["order.placed"]
 
 
-def test_a_route_without_options_reports_the_reply_to_and_the_due_time_that_it_drops(
+def test_a_route_without_options_keeps_the_expiration_and_reports_the_reply_to_that_it_drops(
     server, hub, broker, start, queue, target
 ):
-    broker.publish(queue, "1", reply_to="caller", headers={"eta": "2040-01-01T00:00:00+00:00"})
+    # Only in a Celery task does this header say when to run.
+    headers = {"eta": "2040-01-01T00:00:00+00:00"}
+    before = datetime.now(UTC)
+    broker.publish(queue, "1", reply_to="caller", expiration="600000", headers=headers)
 
     with start(server.env, to_hub(queue, target), sender=unique_name()) as bridge:
-        assert receive_contents(target, 1) == [1]
-        bridge.expect("has a reply_to.*`reply`")
-        assert bridge.counts("dropped_fields") == [1, 1]
-        assert finding(hub, f"{queue}.*`map.deliver_at`")["code"] == "HUB-1214"
+        [message] = receive(target, 1)
+        assert bridge.counts("dropped_fields") == [1]
+        assert finding(hub, f"{queue}.*has a reply_to.*`reply`")["code"] == "HUB-1214"
+
+    expires_at = datetime.fromisoformat(ended(hub, message["id"])["expires_at"])
+    assert before <= expires_at - timedelta(minutes=10) <= datetime.now(UTC)
 
 
 def test_a_route_that_cannot_work_is_refused_with_its_line(server, broker, tmp_path):
@@ -281,10 +305,11 @@ def test_with_one_exchange_bridged_both_ways_each_side_gets_each_event_once(
 @pytest.mark.parametrize(
     ("body", "properties", "reason"),
     [
-        pytest.param(b"\x1f\x8b", {}, "UTF-8", id="binary"),
+        pytest.param(b"\x1f\x8b", {}, "UTF-8.*`content_type`", id="binary"),
+        pytest.param(b"hello", {}, "not JSON.*`content_type`", id="text"),
         pytest.param(b"2", {"type": "unknown"}, "HUB-1207", id="type"),
         pytest.param(b"2", {"message_id": "1"}, "message_id", id="reused id"),
-        pytest.param(b"x" * (2 << 20), {}, "bytes|large", id="size"),
+        pytest.param(b"x" * (2 << 20), {"content_type": "text/plain"}, "bytes|large", id="size"),
         pytest.param(b"2", {"headers": {"key": "a", "trace": "x" * 130_980}}, "metadata", id="full frame"),
         pytest.param(b"2", {"headers": {"key": "a", "hub-tenant": b"\xff"}}, "hub-tenant", id="binary label"),
     ],
@@ -381,7 +406,12 @@ def test_binary_ids_and_names_arrive_percent_encoded(server, broker, start, targ
         until(lambda: bridge.count("forwarded") == 3)
 
     first, second = sorted(drain(target), key=lambda one: one["content"])
-    assert first["metadata"] == {"a%FF": "b", "correlation_id": "%FF%00"}
+    assert first["metadata"] == {
+        "a%FF": "b",
+        "nested": [{"%FE": 1}, None, True, 1 << 40],
+        "correlation_id": "%FF%00",
+        "content_type": "application/json",
+    }
     assert second["content"] == 2
 
 
@@ -624,7 +654,7 @@ def test_raising_the_prefetch_uses_up_no_delivery_limit(server, broker, start, s
 
 
 def test_a_route_holds_few_large_messages_while_the_hub_is_full(broker, start, queue, tmp_path):
-    broker.publish(queue, *["x" * 900_000] * 60)
+    broker.publish(queue, *["x" * 900_000] * 60, content_type="text/plain")
 
     with (
         node(tmp_path, "messages.backlog_limit=10") as hub,
@@ -648,6 +678,25 @@ def test_a_hub_that_is_down_uses_up_no_delivery_limit(broker, start, strict_queu
 
             with restarted(hub, tmp_path):
                 assert receive_contents(target, 3) == [1, 2, 3]
+
+
+def test_a_message_that_expires_while_the_hub_is_down_is_skipped(broker, start, queue, tmp_path):
+    with node(tmp_path) as hub:
+        target = pull_service(hub)
+        with start(hub.env, to_hub(queue, target)) as bridge:
+            until(bridge.is_ready)
+            kill(hub)
+            broker.publish(queue, "1", expiration="1000")
+            bridge.expect("retrying: ")
+            # These wait behind the request that the bridge repeats.
+            broker.publish(queue, "2", expiration="1000")
+            broker.publish(queue, "3", expiration="600000")
+            until(lambda: broker.state(queue).message_count == 0)
+            time.sleep(RETRY_SECONDS)
+
+            with restarted(hub, tmp_path):
+                until(lambda: bridge.count("skipped") + bridge.count("forwarded") == 3)
+                assert (bridge.count("skipped"), contents(target)) == (2, [3])
 
 
 def test_a_stopping_bridge_forwards_the_messages_that_it_holds(broker, start, strict_queue, tmp_path):

@@ -186,7 +186,7 @@ def test_a_reply_that_is_too_large_does_not_repeat_the_request(server, hub, brok
 
     with start(server.env, from_hub(target, "", routing_key=queue, reply=True)):
         [(_, request, _)] = broker.take(queue)
-        send_reply(broker, request, "x" * 70_000)
+        send_reply(broker, request, "x" * 70_000, content_type="text/plain")
         message = ended(hub, sent)
 
     assert (message["status"], message["reply"]) == ("delivered", {"status": 200})
@@ -220,18 +220,21 @@ def test_nestjs_gets_and_gives_replies_errors_and_events(
         nest.expect("restocked b")
 
 
-def test_faststream_gets_and_gives_replies(hub, broker, recipe, target, other, tmp_path):
+def test_faststream_gets_and_gives_replies_and_publishes_without_a_payload(
+    hub, broker, recipe, target, other, tmp_path
+):
     env = {"BROKER": broker.url, "PRICES": target.service, "STOCK": other.service}
 
     with recipe(RECIPES, "FastStream") as bridge, program("faststream_app", "python", tmp_path, **env) as app:
-        for content, reply in [({"sku": "a"}, {"price": 5}), ("01234", "12345")]:
+        for content, reply in [({"sku": "a"}, {"price": 5}), ("01234", "12345"), (None, {"all": 1})]:
             request = lease(target)
             assert request["content"] == content
             ack(target, request, reply)
             app.expect(f"reply {reply!r}")
+        assert lease(target)["content"] is None
 
         assert hub.request(other.service, "t", "a") == {"sku": "a", "count": 3}
-        assert bridge.count("without_id") == 0
+        assert (bridge.count("without_id"), bridge.count("refused")) == (0, 0)
 
 
 def test_a_celery_task_keeps_its_name_id_time_and_expiry_and_gets_its_result(broker, recipe, target):
@@ -266,6 +269,24 @@ def test_a_celery_task_keeps_its_name_id_time_and_expiry_and_gets_its_result(bro
     assert waiting["metadata"]["id"] == later.id
     times = [datetime.fromisoformat(waiting[field]) for field in ["deliver_at", "expires_at"]]
     assert times == [soon, soon + timedelta(minutes=1)]
+
+
+def test_a_celery_task_keeps_its_times_on_a_route_without_options(server, broker, start, queue, target):
+    soon = datetime.now(UTC).replace(microsecond=0) + timedelta(hours=1)
+    keyed = broker.queue()
+    routes = to_hub(queue, target), to_hub(keyed, target, ordering_key_header="task")
+
+    with start(server.env, *routes) as bridge, Celery(broker=broker.url) as celery:
+        for name in [queue, keyed]:
+            celery.send_task("mail.send", queue=name, eta=soon, expires=soon + timedelta(minutes=1))
+        until(lambda: (bridge.count("forwarded"), bridge.count("refused")) == (1, 1))
+
+    [waiting] = target.call("GET", f"/messages?target_service={target.service}")["items"]
+    times = [datetime.fromisoformat(waiting[field]) for field in ["deliver_at", "expires_at"]]
+    assert times == [soon, soon + timedelta(minutes=1)]
+    assert waiting["metadata"]["retries"] == 0
+    [(_, refused, _)] = broker.take(f"{keyed}.errors")
+    assert "recipe for Celery" in refused.headers["hub-error"]
 
 
 def test_a_celery_worker_runs_a_message_with_its_id_and_expiry_and_returns_the_result(

@@ -83,15 +83,17 @@ impl<'a> Inbound<'a> {
             return Err(RouteError::Stopped);
         }
 
-        let consumer = session.consume(&self.route.queue, prefetch.count()).await?;
+        let (consumer, receiving) = session.consume(&self.route.queue, prefetch.count(), super::now).await?;
         let started = source::instant();
 
         // A stop cancels at once, rather than after the current batch. Its ack would start new deliveries,
         // and the queue requeues those that are in flight at the cancel.
         let cancel = consumer.cancel();
         let result = tokio::select! {
-            result = self.consume(session, consumer, prefetch) => result,
+            biased;
+            never = receiving => match never {},
             Err(error) = stop.cancelled().then(|()| cancel) => Err(error.into()),
+            result = self.consume(session, consumer, prefetch) => result,
         };
 
         // One message may break the connection again, or the broker's consumer timeout may close the channel
@@ -283,8 +285,8 @@ impl<'a> Inbound<'a> {
                         self.supervisor.monitor.record_missing_id();
                         item.context.idempotency_key = Some(source::request_key().map_err(Error::from)?);
                     }
-                    for field in &item.dropped {
-                        self.supervisor.monitor.record_dropped(*field);
+                    if item.drops_reply_to {
+                        self.supervisor.monitor.record_dropped_reply_to();
                     }
                     bytes += item.message.len();
                     pending.push(Pending { delivery, item });
@@ -542,6 +544,9 @@ fn is_final(problem: &Problem) -> bool {
     // A proxy's response has no code.
     let is_invalid = matches!(problem.status, 400 | 422)
         && !problem.code.is_empty()
-        && !problem.errors.iter().any(|field| ROUTE_FIELDS.contains(&field.pointer.as_str()));
+        && !problem
+            .errors
+            .iter()
+            .any(|field| ROUTE_FIELDS.iter().any(|name| field.pointer.starts_with(name)));
     is_invalid || problem.status == 413 || problem.code == code::ACCESS_DENIED.to_string()
 }

@@ -179,5 +179,5 @@ fn reporter(bridge: &Bridge, names: &[String], routes: Vec<Arc<Health>>) -> Resu
 }
 
 fn now() -> Timestamp {
-    Timestamp::EPOCH.plus(Duration::from_secs(source::unix_seconds()))
+    Timestamp::EPOCH.plus(source::since_epoch())
 }

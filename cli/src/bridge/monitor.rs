@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use message_hub_client::source;
 use prometheus::{IntCounter, IntGauge, Opts, Registry};
 
-use super::convert::Dropped;
 use crate::daemon::{Health, Refusals};
 use crate::output;
 
@@ -22,7 +21,6 @@ pub(super) struct RouteMonitor {
     refused: IntCounter,
     without_id: IntCounter,
     dropped_reply_to: IntCounter,
-    dropped_due_time: IntCounter,
     unreported: Arc<Refusals>,
     next_refusal_log: Cell<Instant>,
 }
@@ -59,7 +57,6 @@ impl RouteMonitor {
             )?,
             without_id: counter("hub_bridge_without_id_total", "Messages from the queue that have no id.")?,
             dropped_reply_to: dropped("reply_to")?,
-            dropped_due_time: dropped("due_time")?,
             unreported,
             next_refusal_log: Cell::new(source::instant()),
             name,
@@ -88,22 +85,13 @@ impl RouteMonitor {
         self.without_id.inc();
     }
 
-    pub(super) fn record_dropped(&self, field: Dropped) {
-        let (counter, what) = match field {
-            Dropped::ReplyTo => (
-                &self.dropped_reply_to,
-                "a message has a reply_to, but its caller gets no reply: set `reply` on the route, to true or false",
-            ),
-            Dropped::DueTime => (
-                &self.dropped_due_time,
-                "a message has a due time in its header eta, but is delivered at once: set `map.deliver_at` on the route",
-            ),
-        };
+    pub(super) fn record_dropped_reply_to(&self) {
+        let what = "a message has a reply_to, but its caller gets no reply: set `reply` on the route, to true or false";
 
-        if counter.get() == 0 {
+        if self.dropped_reply_to.get() == 0 {
             output::note(&format!("warning: {}: {what}", self.name));
         }
-        counter.inc();
+        self.dropped_reply_to.inc();
         self.report(what);
     }
 

@@ -83,7 +83,7 @@ impl<'a> Outbound<'a> {
         };
 
         let replies = publisher.consume_replies().await?;
-        let requests = OutboundRequests::new(&self.supervisor, mapping, self.route.content_type.as_ref());
+        let requests = OutboundRequests::new(&self.supervisor, mapping, &self.route.content_type);
         let (confirmed, open) = mpsc::unbounded();
 
         let queue = RequestQueue { requests: &requests, confirmed };

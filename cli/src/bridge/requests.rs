@@ -35,7 +35,7 @@ enum NoReply {
 pub(super) struct OutboundRequests<'a> {
     supervisor: &'a Supervisor<'a>,
     mapping: &'a ReplyMapping,
-    content_type: Option<&'a ContentType>,
+    content_type: &'a ContentType,
     /// By correlation id.
     open: RefCell<HashMap<String, oneshot::Sender<Result<Reply, ConvertError>>>>,
     ended: Notify,
@@ -45,7 +45,7 @@ impl<'a> OutboundRequests<'a> {
     pub(super) fn new(
         supervisor: &'a Supervisor<'a>,
         mapping: &'a ReplyMapping,
-        content_type: Option<&'a ContentType>,
+        content_type: &'a ContentType,
     ) -> Self {
         Self { supervisor, mapping, content_type, open: RefCell::default(), ended: Notify::new() }
     }

@@ -38,8 +38,8 @@ pub(super) struct InboundRoute {
     pub(super) lock_queue: ShortText,
     /// Whether the route consumes its queue without checking that it loses no messages.
     pub(super) skip_queue_check: bool,
-    /// That of a body that states none. Without it, the route guesses from the bytes of each body.
-    pub(super) content_type: Option<ContentType>,
+    /// That of a body that states none.
+    pub(super) content_type: ContentType,
     pub(super) map: Mapping,
     pub(super) reply: ReplyOption<ReplyTemplates>,
     /// The exchange that fills the queue, if a route from the hub also publishes to it.
@@ -56,7 +56,8 @@ struct InboundEntry {
     error_queue: Option<ShortText>,
     #[serde(default)]
     skip_queue_check: bool,
-    content_type: Option<ContentType>,
+    #[serde(default)]
+    content_type: ContentType,
     #[serde(default)]
     map: Mapping,
     #[serde(default)]
@@ -76,8 +77,9 @@ pub(super) struct OutboundRoute {
     pub(super) types: Option<Vec<String>>,
     #[serde(default)]
     pub(super) skip_types: Vec<String>,
-    /// That of a message whose metadata states none. Without it, every body is JSON.
-    pub(super) content_type: Option<ContentType>,
+    /// That of a message whose metadata states none.
+    #[serde(default)]
+    pub(super) content_type: ContentType,
     #[serde(default)]
     pub(super) headers: BTreeMap<String, Template<MessageField>>,
     pub(super) body: Option<Template<MessageField>>,
@@ -195,7 +197,7 @@ impl TryFrom<OutboundRoute> for CheckedOutboundRoute {
         if route.types.iter().flatten().chain(&route.skip_types).any(|pattern| pattern.contains('#')) {
             return Err("a pattern of types has no #: * stands for any characters, including dots");
         }
-        if route.body.is_some() && route.content_type.as_ref().is_some_and(|name| !name.is_json()) {
+        if route.body.is_some() && !route.content_type.is_json() {
             return Err("the template `body` is JSON, so `content_type` must be a type of JSON");
         }
         if route.headers.keys().any(|name| ShortText::try_from(name.clone()).is_err()) {

@@ -9,8 +9,10 @@ pub fn instant() -> Instant {
     Instant::now()
 }
 
+/// The time since the Unix epoch, by this machine's wall clock.
+#[must_use]
 #[expect(clippy::disallowed_methods, reason = "tokens and keys carry the wall-clock time of their issuer")]
-fn since_epoch() -> Duration {
+pub fn since_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 

@@ -11,6 +11,7 @@ app.conf.task_track_started = True
 
 @app.task(name="reports.build", bind=True, ignore_result=True)
 def build(task, month):
+    task.update_state(state="PROGRESS", meta={"percent": 50})
     if month == "retry" and task.request.retries == 0:
         raise task.retry(countdown=0)
     if month == "never":

@@ -15,9 +15,10 @@ async def stock(sku: str):
 
 async def main():
     await broker.start()
-    for request in [{"sku": "a"}, "01234"]:
+    for request in [{"sku": "a"}, "01234", None]:
         reply = await broker.request(request, os.environ["PRICES"], timeout=120)
         print(f"reply {await reply.decode()!r}", flush=True)
+    await broker.publish(queue=os.environ["PRICES"])
     await asyncio.Event().wait()
 
 

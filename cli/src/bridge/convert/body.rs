@@ -31,6 +31,12 @@ impl TryFrom<String> for ContentType {
     }
 }
 
+impl Default for ContentType {
+    fn default() -> Self {
+        Self::JSON
+    }
+}
+
 impl ContentType {
     pub(super) const JSON: Self = Self(mime::APPLICATION_JSON);
 
@@ -64,18 +70,11 @@ impl ContentType {
 #[derive(Debug)]
 pub(super) struct Decoded {
     pub(super) content: Box<RawValue>,
-    /// `None` if the content was guessed from the bytes.
-    pub(super) content_type: Option<ContentType>,
+    pub(super) content_type: ContentType,
 }
 
-/// Reads a body as its properties say. A route without a default content type guesses instead.
-pub(super) fn decode(
-    message: &AmqpMessage<'_>,
-    default_type: Option<&ContentType>,
-) -> Result<Decoded, ConvertError> {
-    let Some(default_type) = default_type else {
-        return Ok(Decoded { content: guess(message.body)?, content_type: None });
-    };
+/// Reads a body as its properties say. `default_type` is for a message that states no content type.
+pub(super) fn decode(message: &AmqpMessage<'_>, default_type: &ContentType) -> Result<Decoded, ConvertError> {
     let content_type = default_type.unless_stated(message.content_type)?;
 
     // Many clients put the charset into the encoding, and Spring writes both: `gzip:UTF-8`.
@@ -96,24 +95,30 @@ pub(super) fn decode(
 
     if !content_type.is_json() && !content_type.is_text() {
         let content = to_raw_value(&STANDARD.encode(bytes))?;
-        return Ok(Decoded { content, content_type: Some(content_type) });
+        return Ok(Decoded { content, content_type });
     }
 
     let stated_charset = charset_label.map_or_else(|| content_type.charset(), Ok)?;
     let (text, charset, is_malformed) = stated_charset.decode(&bytes);
+    let is_untyped = message.content_type.is_none() && content_type.is_json();
     if is_malformed {
-        return Err(ConvertError::NotText(charset.name()));
+        let error = ConvertError::NotText(charset.name());
+        return Err(if is_untyped { ConvertError::Untyped(error.to_string()) } else { error });
     }
 
     // The content is Unicode now, so the type loses its charset.
     let essence = content_type.0.essence_str().to_owned();
-    let content = if content_type.is_json() {
-        serde_json::from_str(&text)
-            .map_err(|cause| ConvertError::NotJson { content_type: essence.clone(), cause })?
-    } else {
+    let content = if !content_type.is_json() {
         to_raw_value(&text)?
+    } else if text.is_empty() {
+        RawValue::NULL.to_owned()
+    } else {
+        serde_json::from_str(&text).map_err(|cause| match is_untyped {
+            true => ConvertError::Untyped(cause.to_string()),
+            false => ConvertError::NotJson { content_type: essence.clone(), cause },
+        })?
     };
-    Ok(Decoded { content, content_type: Some(essence.try_into()?) })
+    Ok(Decoded { content, content_type: essence.try_into()? })
 }
 
 /// The body that [`decode`] would turn into this content.
@@ -136,11 +141,6 @@ pub(super) fn encode<'a>(
         (bytes, used, false) if used == charset => Ok(bytes.into_owned().into()),
         _ => Err(ConvertError::NotText(charset.name())),
     }
-}
-
-fn guess(body: &[u8]) -> Result<Box<RawValue>, ConvertError> {
-    let text = str::from_utf8(body).map_err(|_| ConvertError::Binary)?;
-    Ok(serde_json::from_str(text.trim_start_matches('\u{feff}')).or_else(|_| to_raw_value(text))?)
 }
 
 fn charset(label: &str) -> Result<&'static Encoding, ConvertError> {
@@ -172,7 +172,7 @@ mod tests {
             body,
             ..AmqpMessage::default()
         };
-        let decoded = decode(&message, Some(&ContentType::JSON)).map_err(|error| error.to_string())?;
+        let decoded = decode(&message, &ContentType::JSON).map_err(|error| error.to_string())?;
         Ok(decoded.content.get().to_owned())
     }
 
@@ -183,16 +183,6 @@ mod tests {
     }
 
     #[test]
-    fn a_guess_keeps_the_bytes_of_json_makes_other_text_a_string_and_refuses_binary() {
-        let json = r#"{"b": 9007199254740993,  "a":1.0}"#;
-
-        assert_eq!(guess(format!("\u{feff} {json}\n").as_bytes()).unwrap().get(), json);
-        assert_eq!(guess(b"<a b=\"c\"/>").unwrap().get(), r#""<a b=\"c\"/>""#);
-        assert_eq!(guess(b"").unwrap().get(), r#""""#);
-        assert!(matches!(guess(b"\x1f\x8b"), Err(ConvertError::Binary)));
-    }
-
-    #[test]
     fn a_body_is_decoded_by_its_content_type_and_encoding() {
         let gzip = read(GzEncoder::new(b"[1]".as_slice(), Compression::fast()));
         let deflate = read(ZlibEncoder::new(b"[1]".as_slice(), Compression::fast()));
@@ -200,6 +190,8 @@ mod tests {
 
         for (content_type, encoding, body, expected) in [
             ("", "", b"12345".as_slice(), "12345"),
+            ("", "", b"", "null"),
+            ("text/plain", "", b"", r#""""#),
             ("text/plain", "", b"12345", r#""12345""#),
             ("Text/Plain; charset=ISO-8859-1", "", b"K\xf6ln", r#""Köln""#),
             ("application/xml", "UTF-16LE", b"<\0a\0/\0>\0", r#""<a/>""#),
@@ -218,7 +210,9 @@ mod tests {
         let oversized = read(GzEncoder::new(io::repeat(b' ').take(5 << 20), Compression::fast()));
 
         for (content_type, encoding, body, cause) in [
-            ("", "", b"hello".as_slice(), "not JSON"),
+            ("", "", b"hello".as_slice(), "states no content type"),
+            ("", "", b"\x1f\x8b", "states no content type"),
+            ("application/json", "", b"hello", "although its content type"),
             ("text/plain", "", b"K\xf6ln", "not text in UTF-8"),
             ("json", "", b"1", "\"json\" is not valid"),
             ("text/plain", "br", b"1", "\"br\" is not supported"),
@@ -238,8 +232,7 @@ mod tests {
             ("application/json", b"{\"a\":  1.0}"),
         ] {
             let message = AmqpMessage { content_type: Some(name), body, ..AmqpMessage::default() };
-            let Decoded { content, content_type } = decode(&message, Some(&ContentType::JSON)).unwrap();
-            let content_type = content_type.unwrap();
+            let Decoded { content, content_type } = decode(&message, &ContentType::JSON).unwrap();
 
             assert_eq!(encode(&content, &content_type).unwrap(), body);
             assert!(content_type.as_str().eq_ignore_ascii_case(name));

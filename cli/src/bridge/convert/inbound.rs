@@ -1,23 +1,26 @@
 //! Turns an AMQP message into a message for the hub.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use hub_core::id::ServiceName;
 use hub_core::message::{MessageContext, MessageInput};
 use hub_core::time::Timestamp;
 use hub_storage::rabbitmq::bridge::AmqpMessage;
 use message_hub_client::MessageView;
 use serde::Deserialize;
-use serde_json::json;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
 use super::body::{self, Decoded};
 use super::loops::{self, Publisher};
-use super::mapping::{Fields, Source};
-use super::{AmqpCaller, CONTENT_TYPE, ConvertError, TENANT, hash, is_reserved};
+use super::mapping::{Fields, Mapping, Source};
+use super::{AmqpCaller, CONTENT_TYPE, ConvertError, TENANT, celery, hash, is_reserved};
 use crate::batch_policy::MAX_BATCH_BYTES;
 use crate::bridge::routes::{InboundRoute, ReplyOption};
 
-/// A message with this header is meant to run later. The bridge only warns of it.
-const DUE_TIME_HEADER: &str = "eta";
+/// The hub takes only text in these entries of the metadata.
+const TEXT_ENTRIES: [&str; 2] = ["correlation_id", "reply_to"];
 
 /// One message of a batch.
 #[derive(Debug)]
@@ -28,16 +31,10 @@ pub(in crate::bridge) struct BatchItem {
     pub(in crate::bridge) context: MessageContext,
     /// Who waits for the reply.
     pub(in crate::bridge) caller: Option<AmqpCaller>,
-    pub(in crate::bridge) dropped: Vec<Dropped>,
+    /// Whether it has a caller, and its route does not say what to do about that.
+    pub(in crate::bridge) drops_reply_to: bool,
     deliver_at: Option<Timestamp>,
     expires_at: Option<Timestamp>,
-}
-
-/// What a message loses because its route lacks an option.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::bridge) enum Dropped {
-    ReplyTo,
-    DueTime,
 }
 
 impl BatchItem {
@@ -82,7 +79,7 @@ pub(in crate::bridge) fn to_hub(
     }
 
     // Each field comes from the route's mapping, or else from its usual place.
-    let Decoded { content: body, content_type } = body::decode(message, route.content_type.as_ref())?;
+    let Decoded { content: body, content_type } = body::decode(message, &route.content_type)?;
     let (map, fields) = (&route.map, Fields { message, body: &body });
     let id = message_id(&fields, route)?;
     let message_type = fields.label(map.message_type.as_ref())?.unwrap_or_else(|| usual_type(message, route));
@@ -93,19 +90,16 @@ pub(in crate::bridge) fn to_hub(
     let mapped_content = map.content.as_ref().map(|source| fields.json(source)).transpose()?;
     let content = mapped_content.as_ref().map_or(&*body, |part| part.as_deref().unwrap_or(RawValue::NULL));
 
-    let deliver_at = fields.time(map.deliver_at.as_ref())?;
-    let (expires_at, ttl_seconds) = match &map.expires_at {
-        Some(source) if source.is_expiration() => (None, fields.label(Some(source))?.and_then(ttl_seconds)),
-        source => (fields.time(source.as_ref())?, None),
-    };
+    let ordering_key = fields.label(map.ordering_key.as_ref())?;
+    let deliver_at = due_time(&fields, map, ordering_key.is_some())?;
+    let (expires_at, ttl_seconds) = expiry(&fields, map)?;
 
     let origin = (route.shared_exchange.as_ref())
         .map(|exchange| loops::origin_mark(exchange.as_str(), &message_type, content));
-    let mut metadata = message.headers.clone();
-    metadata.retain(|name, _| !is_reserved(name) && (*name != loops::VIA || publisher != Publisher::Copier));
-    metadata.extend(message.correlation_id.map(|id| ("correlation_id", id)));
-    metadata.extend(content_type.as_ref().map(|name| (CONTENT_TYPE, name.as_str())));
-    metadata.extend(origin.as_deref().map(|mark| (loops::ORIGIN, mark)));
+    let mut metadata = headers_as_metadata(message, publisher);
+    metadata.extend(message.correlation_id.map(|id| ("correlation_id", id.into())));
+    metadata.insert(CONTENT_TYPE, content_type.as_str().into());
+    metadata.extend(origin.map(|mark| (loops::ORIGIN, mark.into())));
 
     let header =
         |name: &str| message.headers.get(name).filter(|value| !value.is_empty()).map(ToString::to_string);
@@ -114,14 +108,15 @@ pub(in crate::bridge) fn to_hub(
         traceparent: header("traceparent"),
         tracestate: header("tracestate"),
         correlation_id: None,
+        written_at: ttl_seconds.and(message.received_at),
     };
-    let caller = route.reply.get().and_then(|_| AmqpCaller::of(message, id, content_type.clone()));
+    let caller = route.reply.get().and_then(|_| AmqpCaller::of(message, id, Some(content_type.clone())));
 
     let input = MessageInput {
         message_type: Some(message_type),
         content: Some(content.get().into()),
-        metadata: (!metadata.is_empty()).then(|| json!(metadata).to_string().into()),
-        ordering_key: fields.label(map.ordering_key.as_ref())?,
+        metadata: Some(json!(metadata).to_string().into()),
+        ordering_key,
         tenant,
         deliver_at: deliver_at.map(|time| time.to_string()),
         expires_at: expires_at.map(|time| time.to_string()),
@@ -134,8 +129,46 @@ pub(in crate::bridge) fn to_hub(
         return Err(ConvertError::TooLarge);
     }
 
-    let dropped = dropped(message, route);
-    Ok(Some(BatchItem { message: text, context, caller, dropped, deliver_at, expires_at }))
+    let ttl = ttl_seconds.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
+    let expires_at = expires_at.or_else(|| Some(message.received_at?.plus(ttl?)));
+    let drops_reply_to = message.reply_to.is_some() && matches!(route.reply, ReplyOption::Unset);
+    Ok(Some(BatchItem { message: text, context, caller, drops_reply_to, deliver_at, expires_at }))
+}
+
+fn due_time(fields: &Fields<'_>, map: &Mapping, is_ordered: bool) -> Result<Option<Timestamp>, ConvertError> {
+    if let Some(mapped) = fields.time(map.deliver_at.as_ref())? {
+        return Ok(Some(mapped));
+    }
+
+    match celery::task_time(fields, celery::ETA)? {
+        eta if !is_ordered => Ok(eta),
+        Some(eta) if fields.message.received_at.is_none_or(|now| now < eta) => Err(ConvertError::OrderedEta),
+        _ => Ok(None),
+    }
+}
+
+/// The time at which the message expires, or else its seconds to live.
+fn expiry(fields: &Fields<'_>, map: &Mapping) -> Result<(Option<Timestamp>, Option<i64>), ConvertError> {
+    let mapped = match &map.expires_at {
+        // This refuses a message that lacks it, unless the source is optional.
+        Some(source) if source.is_expiration() => fields.label(Some(source)).map(|_| None)?,
+        source => fields.time(source.as_ref())?,
+    };
+    let fixed = if mapped.is_some() { mapped } else { celery::task_time(fields, celery::EXPIRES)? };
+    Ok((fixed, fields.message.expiration.filter(|_| fixed.is_none()).and_then(ttl_seconds)))
+}
+
+fn headers_as_metadata<'a>(message: &AmqpMessage<'a>, publisher: Publisher) -> BTreeMap<&'a str, Value> {
+    let texts = message.headers.iter().map(|(name, text)| (*name, Value::from(*text)));
+    let others = message.other_headers.iter().map(|(name, value)| match value {
+        Value::Null | Value::String(_) => (*name, value.clone()),
+        _ if TEXT_ENTRIES.contains(name) => (*name, value.to_string().into()),
+        _ => (*name, value.clone()),
+    });
+
+    let is_carried =
+        |name: &str| !is_reserved(name) && (name != loops::VIA || publisher != Publisher::Copier);
+    texts.chain(others).filter(|(name, _)| is_carried(name)).collect()
 }
 
 /// The caller of a message that may not convert. It has the request's id if that can be read.
@@ -144,7 +177,7 @@ pub(in crate::bridge) fn caller_of_refused(
     route: &InboundRoute,
 ) -> Option<AmqpCaller> {
     route.reply.get()?;
-    let decoded = body::decode(message, route.content_type.as_ref()).ok();
+    let decoded = body::decode(message, &route.content_type).ok();
     let fields =
         Fields { message, body: decoded.as_ref().map_or(RawValue::NULL, |decoded| &decoded.content) };
 
@@ -174,28 +207,13 @@ fn usual_type(message: &AmqpMessage<'_>, route: &InboundRoute) -> String {
 }
 
 /// The broker accepts only a number of milliseconds as an expiration. The hub's shortest time is a second.
-fn ttl_seconds(expiration: String) -> Option<i64> {
+fn ttl_seconds(expiration: &str) -> Option<i64> {
     let seconds = expiration.parse::<u64>().ok()?.div_ceil(1_000).max(1);
     seconds.try_into().ok()
 }
 
-fn dropped(message: &AmqpMessage<'_>, route: &InboundRoute) -> Vec<Dropped> {
-    let mut dropped = Vec::new();
-    if message.reply_to.is_some() && matches!(route.reply, ReplyOption::Unset) {
-        dropped.push(Dropped::ReplyTo);
-    }
-    if route.map.deliver_at.is_none()
-        && message.headers.get(DUE_TIME_HEADER).is_some_and(|time| time.parse::<Timestamp>().is_ok())
-    {
-        dropped.push(Dropped::DueTime);
-    }
-    dropped
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
-
     use super::*;
 
     const NOON: &str = "2027-01-31T12:00:00.000Z";
@@ -222,40 +240,63 @@ mod tests {
             id: Some("1"),
             routing_key: "placed",
             headers: [("x-request-id", "r")].into(),
-            other_headers: [("customer", Some(7))].into(),
+            other_headers: [("customer", json!(7))].into(),
             body: b"1",
             ..AmqpMessage::default()
         };
         let mut again = first.clone();
         again.headers.extend([("x-last-death-reason", "expired"), ("hub-error", "earlier")]);
-        again.other_headers.insert("x-delivery-count", Some(2));
+        again.other_headers.extend([("x-delivery-count", json!(2)), ("x-death", json!([{"count": 1}]))]);
 
-        let expected = json!({"target_service": "orders", "message_type": "placed", "content": 1, "ordering_key": "7", "metadata": {"x-request-id": "r"}});
+        let expected = json!({"target_service": "orders", "message_type": "placed", "content": 1, "ordering_key": "7", "metadata": {"x-request-id": "r", "customer": 7, "content_type": "application/json"}});
         for message in [first, again] {
             assert_eq!(request(json!({"ordering_key_header": "customer"}), &message), expected);
         }
     }
 
     #[test]
-    fn a_route_without_options_ignores_the_other_properties_and_names_what_it_drops() {
+    fn a_route_without_options_follows_the_properties_of_a_message() {
+        let noon: Timestamp = NOON.parse().unwrap();
         let message = AmqpMessage {
             routing_key: "q",
             first_routing_key: Some("placed"),
             reply_to: Some("caller"),
             content_type: Some("text/plain"),
-            content_encoding: Some("gzip"),
             expiration: Some("1000"),
             headers: [("eta", NOON)].into(),
+            other_headers: [("urgent", json!(true)), ("correlation_id", json!(7))].into(),
+            received_at: Some(noon),
             body: b"12345",
             ..AmqpMessage::default()
         };
 
-        let expected = json!({"target_service": "orders", "message_type": "q", "content": 12345, "metadata": {"eta": NOON}});
+        let metadata =
+            json!({"eta": NOON, "urgent": true, "correlation_id": "7", "content_type": "text/plain"});
+        let expected = json!({"target_service": "orders", "message_type": "q", "content": "12345", "ttl_seconds": 1, "metadata": metadata});
         assert_eq!(request(json!({}), &message), expected);
-        assert_eq!(item(json!({}), &message).dropped, [Dropped::ReplyTo, Dropped::DueTime]);
 
-        let deliberate = json!({"reply": false, "map": {"deliver_at": {"header": "eta"}}});
-        assert_eq!(item(deliberate, &message).dropped, []);
+        let bare = item(json!({}), &message);
+        assert_eq!(bare.context.written_at, Some(noon));
+        assert!(!bare.has_expired(noon) && bare.has_expired(noon.plus(Duration::from_secs(1))));
+        assert!(bare.drops_reply_to && !item(json!({"reply": false}), &message).drops_reply_to);
+    }
+
+    #[test]
+    fn a_celery_task_keeps_its_times_on_any_route_or_is_refused() {
+        let end = "2027-01-31T13:00:00.000Z";
+        let task = |received_at: &str| AmqpMessage {
+            expiration: Some("5000"),
+            headers: [("task", "mail.send"), ("id", "1"), ("eta", NOON), ("expires", end)].into(),
+            received_at: received_at.parse().ok(),
+            ..AmqpMessage::default()
+        };
+        let (early, keyed) = (task("2027-01-31T11:00:00Z"), || json!({"ordering_key_header": "id"}));
+
+        let bare = request(json!({}), &early);
+        assert_eq!([&bare["deliver_at"], &bare["expires_at"]], [NOON, end]);
+        assert_eq!(bare["ttl_seconds"], Value::Null);
+        assert!(convert(keyed(), &early).unwrap_err().contains("recipe for Celery"));
+        assert_eq!(request(keyed(), &task(NOON))["deliver_at"], Value::Null);
     }
 
     #[test]
@@ -307,7 +348,7 @@ mod tests {
     fn a_mapped_field_that_is_missing_or_unusable_refuses_the_message() {
         let message = AmqpMessage {
             headers: [("due", "tomorrow")].into(),
-            other_headers: [("customer", None)].into(),
+            other_headers: [("customer", json!([7]))].into(),
             body: br#"{"id": null, "pattern": {"cmd": "sum"}}"#,
             ..AmqpMessage::default()
         };

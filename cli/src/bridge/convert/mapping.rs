@@ -5,6 +5,7 @@ use std::fmt;
 use hub_core::time::Timestamp;
 use hub_storage::rabbitmq::bridge::AmqpMessage;
 use serde::Deserialize;
+use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::ConvertError;
@@ -147,8 +148,9 @@ impl Fields<'_> {
         let text = match &source.location {
             Location::Body(pointer) => return Ok(pointer.find(self.body).map(ToOwned::to_owned)),
             Location::Header(name) => match message.other_headers.get(name.as_str()) {
-                Some(Some(number)) => return Ok(Some(to_raw_value(number)?)),
-                Some(None) => return Err(ConvertError::NotLabel(source.to_string())),
+                // These are bytes that are no text.
+                Some(Value::String(_)) => return Err(ConvertError::NotLabel(source.to_string())),
+                Some(value) => return Ok(Some(to_raw_value(value)?)),
                 None => message.headers.get(name.as_str()).copied(),
             },
             Location::Property(Property::MessageId) => message.id,

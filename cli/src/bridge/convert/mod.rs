@@ -1,6 +1,7 @@
 //! What a message keeps on its way between AMQP and the hub. Pure: the routes do all I/O.
 
 mod body;
+mod celery;
 mod inbound;
 mod loops;
 mod mapping;
@@ -12,11 +13,11 @@ mod template;
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hub_storage::rabbitmq::bridge::TooLong;
+use hub_storage::rabbitmq::bridge::{TooLong, is_broker_header};
 use serde_json::json;
 
 pub(super) use self::body::ContentType;
-pub(super) use self::inbound::{BatchItem, Dropped, addressed, caller_of_refused, to_hub};
+pub(super) use self::inbound::{BatchItem, addressed, caller_of_refused, to_hub};
 pub(super) use self::mapping::{Mapping, Source};
 pub(super) use self::outbound::{MessageField, is_skipped, to_amqp};
 pub(super) use self::reply::{AmqpCaller, Reply, ReplyMapping, ReplyTemplates};
@@ -33,11 +34,11 @@ const RESERVED_PREFIXES: [&str; 5] = ["hub-", "x-first-death-", "x-last-death-",
 /// Why the other side can never take a message.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConvertError {
-    #[error("the body is neither JSON nor text in UTF-8: to carry bytes, set `content_type` on the route")]
-    Binary,
     #[error(
-        "the body is not JSON ({cause}), although its content type, or else the route's, is {content_type}"
+        "the body is not JSON ({0}), and states no content type: set its type as `content_type` on the route"
     )]
+    Untyped(String),
+    #[error("the body is not JSON ({cause}), although its content type is {content_type}")]
     NotJson { content_type: String, cause: serde_json::Error },
     #[error("the body is not text in {0}")]
     NotText(&'static str),
@@ -64,6 +65,11 @@ pub(super) enum ConvertError {
          ways, set `shared_exchange` and `shared` on its routes"
     )]
     Loop(String),
+    #[error(
+        "the Celery task has an eta, which a message with an ordering key cannot keep: use the route of the recipe \
+         for Celery, without an ordering key"
+    )]
+    OrderedEta,
     #[error("a bridge takes no step of a saga: the broker's confirm does not mean that it is done")]
     SagaStep,
     #[error(transparent)]
@@ -78,5 +84,6 @@ pub(super) fn hash(parts: &[&str]) -> String {
 }
 
 fn is_reserved(name: &str) -> bool {
-    name != loops::VIA && RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    is_broker_header(name)
+        || (name != loops::VIA && RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)))
 }

@@ -7,10 +7,10 @@ use hub_storage::rabbitmq::bridge::{AmqpMessage, DIRECT_REPLY_TO, Publication, S
 use hub_types::pattern::matches_pattern;
 use message_hub_client::ReceivedMessage;
 use serde::Deserialize;
+use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::body::{self, ContentType};
-use super::{CONTENT_TYPE, ConvertError, TENANT, is_reserved, loops};
+use super::{CONTENT_TYPE, ConvertError, TENANT, body, is_reserved, loops};
 use crate::bridge::routes::OutboundRoute;
 
 /// The variables of a route's templates.
@@ -43,9 +43,9 @@ pub(in crate::bridge) fn is_skipped(message: &ReceivedMessage<'_>, route: &Outbo
     }
 
     route.shared
-        && text_metadata(message).is_ok_and(|metadata| {
-            metadata.get(loops::ORIGIN).is_some_and(|mark| {
-                *mark == loops::origin_mark(route.exchange.as_str(), &message.message_type, &message.content)
+        && metadata(message).is_ok_and(|metadata| {
+            metadata.get(loops::ORIGIN).and_then(Value::as_str).is_some_and(|mark| {
+                mark == loops::origin_mark(route.exchange.as_str(), &message.message_type, &message.content)
             })
         })
 }
@@ -60,22 +60,21 @@ pub(in crate::bridge) fn to_amqp(
         return Err(ConvertError::SagaStep);
     }
 
-    let metadata = text_metadata(message)?;
-    let mut headers: BTreeMap<_, _> = metadata
-        .iter()
-        .filter(|(name, _)| !is_reserved(name))
-        .map(|(name, text)| (name.as_str(), text.as_str()))
-        .collect();
+    let metadata = metadata(message)?;
+    let (mut headers, mut other_headers) = (BTreeMap::new(), BTreeMap::new());
+    for (name, value) in metadata.iter().filter(|(name, _)| !is_reserved(name)) {
+        if let Some(text) = value.as_str() {
+            headers.insert(name.as_str(), text);
+        } else if name != loops::VIA {
+            other_headers.insert(name.as_str(), value.clone());
+        }
+    }
 
     // A template decides the body, whatever the message says about its content.
     let value_of = |field| value_of(message, expires_at, field);
     let rendered = route.body.as_ref().map(|template| template.render(&value_of)).transpose()?;
-    let content_type = match &route.content_type {
-        Some(default) => {
-            default.unless_stated(headers.remove(CONTENT_TYPE).filter(|_| rendered.is_none()))?
-        }
-        None => ContentType::JSON,
-    };
+    let stated_type = headers.remove(CONTENT_TYPE).filter(|_| rendered.is_none());
+    let content_type = route.content_type.unless_stated(stated_type)?;
     let body = body::encode(rendered.as_deref().unwrap_or(&message.content), &content_type)?;
 
     let id = message.id.to_string();
@@ -94,6 +93,10 @@ pub(in crate::bridge) fn to_amqp(
         headers.extend(value.map(|value| (name, value)));
     }
 
+    for (name, template) in &route.headers {
+        other_headers.insert(name.as_str(), serde_json::from_str(template.render(&value_of)?.get())?);
+    }
+
     // A request that no consumer has taken by its timeout leaves the queue, so that its retry does not double
     // it.
     let reply = route.reply.get();
@@ -107,21 +110,18 @@ pub(in crate::bridge) fn to_amqp(
         expiration: expiration.as_deref(),
         content_type: Some(content_type.as_str()),
         headers,
+        other_headers,
         body: &body,
         ..AmqpMessage::default()
     };
-
-    let mut template_headers = BTreeMap::new();
-    for (name, template) in &route.headers {
-        template_headers.insert(name.as_str(), serde_json::from_str(template.render(&value_of)?.get())?);
-    }
-    Ok(Publication::new(&route.exchange, &amqp, &template_headers)?)
+    Ok(Publication::new(&route.exchange, &amqp)?)
 }
 
-fn text_metadata(message: &ReceivedMessage<'_>) -> serde_json::Result<BTreeMap<String, String>> {
+/// Leaves out an entry that no header can hold, such as the number 1e999.
+fn metadata(message: &ReceivedMessage<'_>) -> serde_json::Result<BTreeMap<String, Value>> {
     let metadata: BTreeMap<String, &RawValue> = serde_json::from_str(message.metadata.get())?;
-    let as_text = |(name, value): (String, &RawValue)| Some((name, serde_json::from_str(value.get()).ok()?));
-    Ok(metadata.into_iter().filter_map(as_text).collect())
+    let parse = |(name, value): (String, &RawValue)| Some((name, serde_json::from_str(value.get()).ok()?));
+    Ok(metadata.into_iter().filter_map(parse).collect())
 }
 
 fn value_of(
@@ -144,7 +144,7 @@ fn value_of(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 

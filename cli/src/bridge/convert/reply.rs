@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::body::{self, ContentType};
 use super::mapping::{Fields, Source};
 use super::pointer::Pointer;
-use super::{ConvertError, Template};
+use super::{ConvertError, Template, celery};
 
 const DEFAULT_TIMEOUT_SECONDS: u16 = 30;
 
@@ -159,14 +159,14 @@ impl ReplyMapping {
     pub(in crate::bridge) fn read(
         &self,
         message: &AmqpMessage<'_>,
-        default_type: Option<&ContentType>,
+        default_type: &ContentType,
     ) -> Result<Option<Reply>, ConvertError> {
         // A service without a result may reply with nothing, whatever its content type.
         let body = match message.body {
             [] => RawValue::NULL.to_owned(),
             _ => body::decode(message, default_type)?.content,
         };
-        if self.ignore.holds(&body) {
+        if self.ignore.holds(&body) || celery::is_progress(&body) {
             return Ok(None);
         }
 
@@ -197,8 +197,9 @@ mod tests {
     fn a_mapping_tells_results_errors_and_progress_apart() {
         let mapping = json!({"content": {"pointer": "/result"}, "error": {"pointer": "/err"}, "ignore": {"/status": ["RETRY"]}});
         let mapping: ReplyMapping = serde_json::from_value(mapping).unwrap();
-        let read =
-            |body: &str| mapping.read(&AmqpMessage { body: body.as_bytes(), ..AmqpMessage::default() }, None);
+        let read = |body: &str| {
+            mapping.read(&AmqpMessage { body: body.as_bytes(), ..AmqpMessage::default() }, &ContentType::JSON)
+        };
 
         assert!(
             matches!(read(r#"{"result": 1.0, "err": null}"#), Ok(Some(Reply::Result(json))) if json.get() == "1.0")
@@ -207,5 +208,19 @@ mod tests {
         assert!(matches!(read(r#"{"err": {"a":1}}"#), Ok(Some(Reply::Error(text))) if text == r#"{"a":1}"#));
         assert!(matches!(read(r#"{"status": "RETRY", "err": "busy"}"#), Ok(None)));
         assert!(matches!(read("{}"), Err(ConvertError::Missing(_))));
+    }
+
+    #[test]
+    fn only_three_states_of_a_celery_task_are_final() {
+        let is_final = |body: Value| {
+            let body = body.to_string();
+            let message = AmqpMessage { body: body.as_bytes(), ..AmqpMessage::default() };
+            ReplyMapping::default().read(&message, &ContentType::JSON).unwrap().is_some()
+        };
+        let state = |status| json!({"task_id": "1", "status": status, "result": 1, "traceback": null, "children": []});
+
+        assert!(["SUCCESS", "FAILURE", "REVOKED"].map(state).into_iter().all(is_final));
+        assert!(!["STARTED", "RETRY", "PROGRESS"].map(state).into_iter().any(is_final));
+        assert!(is_final(json!({"task_id": "1", "status": "done"})), "another service's reply");
     }
 }

@@ -1,12 +1,17 @@
 //! Reads batches from an application's queue, and acks them. It never requeues a message, which a quorum
 //! queue would count towards its delivery limit.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 
-use futures::stream::{Fuse, TryReadyChunksError};
+use futures::channel::mpsc::{self, UnboundedReceiver};
+use futures::stream::TryReadyChunksError;
 use futures::{StreamExt as _, TryStreamExt as _};
+use hub_core::time::Timestamp;
 use lapin::Channel;
 use lapin::options::{BasicAckOptions, BasicCancelOptions};
+use lapin::types::ShortString;
 use tokio::time::sleep;
 
 use super::session::find_queue;
@@ -16,16 +21,38 @@ use crate::rabbitmq::connection::with_timeout;
 
 /// A consumer of one queue.
 pub struct Consumer {
-    pub(super) channel: Channel,
-    /// Fused, because the library reports the end only once, and that may be behind the last message of a
-    /// batch.
-    pub(super) deliveries: Fuse<lapin::Consumer>,
-    pub(super) queue: ShortText,
+    channel: Channel,
+    tag: ShortString,
+    /// The prefetch limits how many there are.
+    deliveries: UnboundedReceiver<lapin::Result<Delivery>>,
+    queue: ShortText,
     /// Why the channel has closed, until the messages that arrived before are returned.
-    pub(super) failure: Option<lapin::Error>,
+    failure: Option<lapin::Error>,
 }
 
 impl Consumer {
+    /// The future passes each message to the consumer, also while that is busy. A message's `expiration` goes
+    /// on from its arrival.
+    pub(super) fn new(
+        channel: Channel,
+        source: lapin::Consumer,
+        queue: ShortText,
+        now: fn() -> Timestamp,
+    ) -> (Self, impl Future<Output = Infallible>) {
+        let (sender, deliveries) = mpsc::unbounded();
+        let consumer = Self { channel, tag: source.tag(), deliveries, queue, failure: None };
+
+        let receiving = async move {
+            let mut source = source.map_ok(|delivery| Delivery(delivery, Some(now())));
+            while let Some(next) = source.next().await
+                && sender.unbounded_send(next).is_ok()
+            {}
+            drop(sender);
+            pending().await
+        };
+        (consumer, receiving)
+    }
+
     /// Whether its messages can still be acked.
     pub fn is_open(&self) -> bool {
         self.channel.status().connected()
@@ -50,7 +77,7 @@ impl Consumer {
                 batch
             }
         };
-        Ok(Some(batch.into_iter().map(Delivery).collect()))
+        Ok(Some(batch))
     }
 
     /// Adds the messages that arrive within `wait`, until the batch has `size`.
@@ -62,7 +89,7 @@ impl Consumer {
             tokio::select! {
                 biased;
                 next = self.deliveries.next() => match next {
-                    Some(Ok(delivery)) => batch.push(Delivery(delivery)),
+                    Some(Ok(delivery)) => batch.push(delivery),
                     Some(Err(failure)) => self.failure = Some(failure),
                     None => return,
                 },
@@ -74,7 +101,7 @@ impl Consumer {
     /// Asks the broker to deliver no more, unless the channel has closed. What has arrived can still be read
     /// and acked. The future does not borrow the consumer, so it can run beside `next_batch`.
     pub fn cancel(&self) -> impl Future<Output = Result<(), Error>> + use<> {
-        let (channel, tag) = (self.channel.clone(), self.deliveries.get_ref().tag());
+        let (channel, tag) = (self.channel.clone(), self.tag.clone());
 
         async move {
             let cancel = channel.basic_cancel(tag, BasicCancelOptions::default());

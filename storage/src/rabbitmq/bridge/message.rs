@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use hub_core::time::Timestamp;
 use lapin::BasicProperties;
 use lapin::types::{AMQPValue, FieldTable, ShortString};
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -18,8 +20,15 @@ const PERSISTENT: u8 = 2;
 const MAX_ERROR_HEADER_BYTES: usize = 32 << 10;
 /// RabbitMQ reads these as further routing keys, and closes the channel if they are text.
 const ROUTING_HEADERS: [&str; 2] = ["CC", "BCC"];
+/// What RabbitMQ records about a message's way. It can change from one delivery to the next.
+const HISTORY_HEADERS: [&str; 4] = ["x-death", "x-delivery-count", "x-acquired-count", STREAM_OFFSET];
 /// The first routing key of a message in an error queue.
 const ROUTING_KEY_HEADER: &str = "hub-routing-key";
+
+/// Whether a header is the broker's, and says nothing about the message itself.
+pub fn is_broker_header(name: &str) -> bool {
+    ROUTING_HEADERS.contains(&name) || HISTORY_HEADERS.contains(&name)
+}
 
 /// A text that AMQP limits to 255 bytes, such as the name of a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -75,15 +84,17 @@ pub struct AmqpMessage<'a> {
     pub app_id: Option<&'a str>,
     /// The headers whose values are text.
     pub headers: BTreeMap<&'a str, &'a str>,
-    /// The others, each with its value if that is a whole number. They are only read.
-    pub other_headers: BTreeMap<&'a str, Option<i64>>,
+    /// The others as JSON, in which bytes that are not UTF-8 are a percent-encoded string.
+    pub other_headers: BTreeMap<&'a str, Value>,
+    /// When it has arrived from its queue. It is only read.
+    pub received_at: Option<Timestamp>,
     /// Its body.
     pub body: &'a [u8],
 }
 
 /// A message from a queue. The broker delivers it again unless it is acked.
 #[derive(Debug)]
-pub struct Delivery(pub(super) lapin::message::Delivery);
+pub struct Delivery(pub(super) lapin::message::Delivery, pub(super) Option<Timestamp>);
 
 impl Delivery {
     /// Whether an earlier consumer has had it.
@@ -119,9 +130,10 @@ impl Delivery {
             app_id: non_empty(properties.app_id().as_ref()),
             headers: headers().filter_map(|(name, value)| Some((name.as_str(), as_text(value)?))).collect(),
             other_headers: headers()
-                .filter(|(_, value)| as_text(value).is_none() && **value != AMQPValue::Void)
-                .map(|(name, value)| (name.as_str(), as_number(value)))
+                .filter(|(_, value)| as_text(value).is_none())
+                .map(|(name, value)| (name.as_str(), as_json(value)))
                 .collect(),
+            received_at: self.1,
             body: &self.0.data,
         }
     }
@@ -195,17 +207,14 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// `typed_headers` replace the message's headers of the same names.
-    pub fn new(
-        exchange: &ShortText,
-        message: &AmqpMessage<'_>,
-        typed_headers: &BTreeMap<&str, Value>,
-    ) -> Result<Self, TooLong> {
+    /// The message's `other_headers` replace its text headers of the same names.
+    pub fn new(exchange: &ShortText, message: &AmqpMessage<'_>) -> Result<Self, TooLong> {
         let mut headers = FieldTable::default();
         for (name, value) in message.headers.iter().filter(|(name, _)| !ROUTING_HEADERS.contains(name)) {
             headers.insert(short(name, "header's name")?, AMQPValue::LongString((*value).into()));
         }
-        for (name, value) in typed_headers.iter().filter(|(name, _)| !ROUTING_HEADERS.contains(name)) {
+        for (name, value) in message.other_headers.iter().filter(|(name, _)| !ROUTING_HEADERS.contains(name))
+        {
             headers.insert(short(name, "header's name")?, header_value(value)?);
         }
 
@@ -235,7 +244,7 @@ impl Publication {
     /// and RabbitMQ returns a direct reply even if it has delivered it.
     pub fn reply(message: &AmqpMessage<'_>) -> Result<Self, TooLong> {
         let default_exchange = ShortText(ShortString::default());
-        Ok(Self { is_mandatory: false, ..Self::new(&default_exchange, message, &BTreeMap::new())? })
+        Ok(Self { is_mandatory: false, ..Self::new(&default_exchange, message)? })
     }
 }
 
@@ -285,15 +294,34 @@ fn as_text(value: &AMQPValue) -> Option<&str> {
     }
 }
 
-fn as_number(value: &AMQPValue) -> Option<i64> {
-    Some(match *value {
-        AMQPValue::ShortShortInt(number) => number.into(),
-        AMQPValue::ShortShortUInt(number) => number.into(),
-        AMQPValue::ShortInt(number) => number.into(),
-        AMQPValue::ShortUInt(number) => number.into(),
-        AMQPValue::LongInt(number) => number.into(),
-        AMQPValue::LongUInt(number) => number.into(),
-        AMQPValue::LongLongInt(number) => number,
-        _ => return None,
-    })
+fn as_json(value: &AMQPValue) -> Value {
+    let text = |bytes: &[u8]| match str::from_utf8(bytes) {
+        Ok(text) => Value::from(text),
+        Err(_) => percent_encode(bytes, NON_ALPHANUMERIC).to_string().into(),
+    };
+
+    match value {
+        AMQPValue::Void => Value::Null,
+        AMQPValue::Boolean(flag) => (*flag).into(),
+        AMQPValue::ShortShortInt(number) => (*number).into(),
+        AMQPValue::ShortShortUInt(number) => (*number).into(),
+        AMQPValue::ShortInt(number) => (*number).into(),
+        AMQPValue::ShortUInt(number) => (*number).into(),
+        AMQPValue::LongInt(number) => (*number).into(),
+        AMQPValue::LongUInt(number) => (*number).into(),
+        AMQPValue::LongLongInt(number) => (*number).into(),
+        AMQPValue::Timestamp(seconds) => (*seconds).into(),
+        AMQPValue::Float(number) => (*number).into(),
+        AMQPValue::Double(number) => (*number).into(),
+        AMQPValue::DecimalValue(decimal) => {
+            (f64::from(decimal.value.cast_signed()) / 10_f64.powi(decimal.scale.into())).into()
+        }
+        AMQPValue::ShortString(short) => short.as_str().into(),
+        AMQPValue::LongString(long) => text(long.as_bytes()),
+        AMQPValue::ByteArray(bytes) => text(bytes.as_slice()),
+        AMQPValue::FieldArray(items) => items.as_slice().iter().map(as_json).collect(),
+        AMQPValue::FieldTable(table) => {
+            table.inner().iter().map(|(name, value)| (name.as_str(), as_json(value))).collect()
+        }
+    }
 }

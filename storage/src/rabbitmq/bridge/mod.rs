@@ -9,7 +9,9 @@ mod queue_check;
 mod session;
 
 pub use consumer::Consumer;
-pub use message::{AmqpMessage, DIRECT_REPLY_TO, Delivery, Publication, ShortText, TooLong};
+pub use message::{
+    AmqpMessage, DIRECT_REPLY_TO, Delivery, Publication, ShortText, TooLong, is_broker_header,
+};
 pub use publisher::{NotPublished, Publisher};
 pub use queue_check::{LossyQueue, QueueVerdict};
 pub use session::{Endpoint, Session};

@@ -39,7 +39,7 @@ impl Publisher {
         let consume = self.0.basic_consume(DIRECT_REPLY_TO.into(), "".into(), options, FieldTable::default());
 
         let deliveries = with_timeout("consume replies", consume).await?;
-        Ok(deliveries.scan((), |(), delivery| ready(delivery.ok().map(Delivery))))
+        Ok(deliveries.scan((), |(), delivery| ready(delivery.ok().map(|reply| Delivery(reply, None)))))
     }
 
     /// Publishes messages in any order, and returns the result of each. Those with the same id count as

@@ -1,8 +1,9 @@
 //! One connection to the applications' broker. It does not reconnect: the bridge opens a new one.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use futures::StreamExt as _;
+use hub_core::time::Timestamp;
 use lapin::options::{
     BasicConsumeOptions, BasicQosOptions, ConfirmSelectOptions, ExchangeDeclareOptions, QueueDeclareOptions,
 };
@@ -222,8 +223,16 @@ impl Session {
     }
 
     /// Begins to consume, with at most `prefetch` messages that are not acked.
-    pub async fn consume(&self, queue: &ShortText, prefetch: u16) -> Result<Consumer, Error> {
-        self.consume_with(queue, prefetch, FieldTable::default()).await
+    ///
+    /// The consumer gets messages only while the returned future runs, which notes when each has arrived.
+    pub async fn consume(
+        &self,
+        queue: &ShortText,
+        prefetch: u16,
+        now: fn() -> Timestamp,
+    ) -> Result<(Consumer, impl Future<Output = Infallible> + use<>), Error> {
+        let (channel, source) = self.consume_with(queue, prefetch, FieldTable::default()).await?;
+        Ok(Consumer::new(channel, source, queue.clone(), now))
     }
 
     async fn consume_with(
@@ -231,14 +240,14 @@ impl Session {
         queue: &ShortText,
         prefetch: u16,
         arguments: FieldTable,
-    ) -> Result<Consumer, Error> {
+    ) -> Result<(Channel, lapin::Consumer), Error> {
         let channel = channel(&self.0).await?;
         with_timeout("set the prefetch", channel.basic_qos(prefetch, BasicQosOptions::default())).await?;
 
         let consume =
             channel.basic_consume(queue.0.clone(), "".into(), BasicConsumeOptions::default(), arguments);
-        let deliveries = with_timeout("consume a queue", consume).await?.fuse();
-        Ok(Consumer { channel, deliveries, queue: queue.clone(), failure: None })
+        let source = with_timeout("consume a queue", consume).await?;
+        Ok((channel, source))
     }
 
     /// Opens a channel with publisher confirms.
