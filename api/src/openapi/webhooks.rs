@@ -209,7 +209,8 @@ const ALL: [Webhook; 7] = [
         responses: &[
             (
                 "2XX",
-                "Yes, with the state `prepared`, or `read_only` if there is nothing to commit.",
+                "Yes, with the state `prepared`, or `read_only` if there is nothing to commit. Without a state, it is a no, unless the \
+                 service has registered `transactions.path`.",
                 PARTICIPANT_RESPONSE,
             ),
             ("202", "Still working: the hub asks for the `status` until the deadline.", None),

@@ -145,7 +145,10 @@ async fn service(received: &ReceivedHeaders, tasks: &mut JoinSet<()>) -> anyhow:
     let take = |State(received): State<ReceivedHeaders>, headers: HeaderMap| async move {
         received.lock().push(headers)
     };
-    let router = Router::new().route("/messages", post(take)).fallback(|| async {});
+    let router = Router::new()
+        .route("/messages", post(take))
+        .route("/transactions/prepare", post(|| async { r#"{"state":"prepared"}"# }))
+        .fallback(|| async {});
     serve(router.with_state(Arc::clone(received)), tasks).await
 }
 

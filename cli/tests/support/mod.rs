@@ -405,6 +405,7 @@ impl Receiver {
         };
         let router = Router::new()
             .route("/messages", post(take))
+            .route("/transactions/prepare", post(|| async { r#"{"state":"prepared"}"# }))
             .route("/transactions/{call}", post(|| async { StatusCode::OK }))
             .route("/refuse", post(|| async { StatusCode::UNPROCESSABLE_ENTITY }))
             .route("/health", get(|| async { StatusCode::OK }))

@@ -131,6 +131,10 @@ pub enum RecoveryStatus {
 /// The reason that a participant gives when it refuses a former leader.
 const STALE_EPOCH: &str = "stale_epoch";
 
+/// Why a 2xx to `prepare` is no yes.
+const NO_STATE: &str =
+    r#"no state: a participant must answer {"state": "prepared"}, or register `transactions.path`"#;
+
 fn reason_or_status(reason: Option<&Arc<str>>, status: u16) -> Arc<str> {
     reason.map_or_else(|| format!("answered {status}").into(), truncated)
 }
@@ -175,9 +179,10 @@ impl CallResult {
         Some(unclear_reason(*status, cause))
     }
 
-    /// Its meaning as an answer to `prepare`.
+    /// Its meaning as an answer to `prepare`. A receiver of messages may answer every call with 2xx, so the
+    /// status alone is a yes only if the service `is_registered` for transactions.
     #[must_use]
-    pub fn to_prepare(&self) -> PrepareResult {
+    pub fn to_prepare(&self, is_registered: bool) -> PrepareResult {
         let (status, state, reason) = match self {
             Self::Response { status, state, reason } => (*status, *state, reason.as_ref()),
             Self::Unclear { status, cause } => {
@@ -187,7 +192,11 @@ impl CallResult {
         };
         match status {
             202 | 425 => PrepareResult::Working,
-            200..=299 => state.map_or(PrepareResult::Voted(Vote::Prepared), |state| vote(state, reason)),
+            200..=299 => match state {
+                Some(state) => vote(state, reason),
+                None if is_registered => PrepareResult::Voted(Vote::Prepared),
+                None => PrepareResult::Voted(Vote::No { reason: unclear_reason(status, NO_STATE) }),
+            },
             409 if reason.is_some_and(|reason| **reason == *STALE_EPOCH) => PrepareResult::Unknown,
             408 | 429 | 500.. => PrepareResult::Unknown,
             _ => PrepareResult::Voted(Vote::No { reason: reason_or_status(reason, status) }),
@@ -283,22 +292,31 @@ mod tests {
 
     #[test]
     fn answers_to_prepare() {
-        assert_eq!(response(200).to_prepare(), PrepareResult::Voted(Vote::Prepared));
         let reads = CallResult::Response { status: 200, state: Some(BranchState::ReadOnly), reason: None };
-        assert_eq!(reads.to_prepare(), PrepareResult::Voted(Vote::ReadOnly));
+        assert_eq!(reads.to_prepare(false), PrepareResult::Voted(Vote::ReadOnly));
         for status in [301, 400, 401, 404, 409, 410, 422] {
-            assert_eq!(response(status).to_prepare(), no(status));
+            assert_eq!(response(status).to_prepare(false), no(status));
         }
         for status in [202, 425] {
-            assert_eq!(response(status).to_prepare(), PrepareResult::Working);
+            assert_eq!(response(status).to_prepare(false), PrepareResult::Working);
         }
         for status in [408, 429, 500, 503, 504] {
-            assert_eq!(response(status).to_prepare(), PrepareResult::Unknown);
+            assert_eq!(response(status).to_prepare(false), PrepareResult::Unknown);
         }
-        assert_eq!(CallResult::NoResponse("timeout").to_prepare(), PrepareResult::Unknown);
+        assert_eq!(CallResult::NoResponse("timeout").to_prepare(false), PrepareResult::Unknown);
         let stale = CallResult::Response { status: 409, state: None, reason: Some("stale_epoch".into()) };
-        assert_eq!(stale.to_prepare(), PrepareResult::Unknown);
+        assert_eq!(stale.to_prepare(false), PrepareResult::Unknown);
         assert_eq!(stale.to_decision(Call::Abort), Phase2Result::Unknown);
+    }
+
+    #[test]
+    fn a_status_without_a_state_is_a_yes_only_from_a_registered_service() {
+        for status in [200, 204] {
+            assert_eq!(response(status).to_prepare(true), PrepareResult::Voted(Vote::Prepared));
+
+            let reason = format!("answered {status} with {NO_STATE}").into();
+            assert_eq!(response(status).to_prepare(false), PrepareResult::Voted(Vote::No { reason }));
+        }
     }
 
     #[test]
@@ -308,11 +326,11 @@ mod tests {
         for (branch_state, vote) in
             [(BranchState::Prepared, Vote::Prepared), (BranchState::ReadOnly, Vote::ReadOnly)]
         {
-            assert_eq!(stands(branch_state).to_prepare(), PrepareResult::Voted(vote.clone()));
+            assert_eq!(stands(branch_state).to_prepare(false), PrepareResult::Voted(vote.clone()));
             assert_eq!(stands(branch_state).to_status_of_vote(), PrepareResult::Voted(vote));
         }
         for branch_state in [BranchState::Aborted, BranchState::Committed] {
-            for result in [stands(branch_state).to_prepare(), stands(branch_state).to_status_of_vote()] {
+            for result in [stands(branch_state).to_prepare(false), stands(branch_state).to_status_of_vote()] {
                 let PrepareResult::Voted(Vote::No { reason }) = result else { panic!("{result:?}") };
                 assert!(reason.contains(branch_state.as_str()), "{reason}");
             }
@@ -323,7 +341,7 @@ mod tests {
     fn an_unclear_answer_is_a_no_to_a_question_and_no_answer_to_a_decision() {
         let unclear = CallResult::Unclear { status: 200, cause: "a web page".into() };
         let reason = "answered 200 with a web page".into();
-        assert_eq!(unclear.to_prepare(), PrepareResult::Voted(Vote::No { reason }));
+        assert_eq!(unclear.to_prepare(false), PrepareResult::Voted(Vote::No { reason }));
         assert_eq!(unclear.to_status_of_vote(), PrepareResult::Unknown);
         for call in [Call::Commit, Call::Abort] {
             assert_eq!(unclear.to_decision(call), Phase2Result::Ambiguous);

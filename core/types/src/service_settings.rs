@@ -192,7 +192,7 @@ pub struct HealthCheckInput {
 #[cfg_attr(feature = "openapi", schema(example = json!({"path": "/transactions"})))]
 pub struct TransactionsInput {
     /// Appended to the instance's URL; `/prepare`, `/commit`, `/abort` and `/status` follow it. Default
-    /// `/transactions`.
+    /// `/transactions`. Only a service that sets it can vote yes without a `state` in its response.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 1024, pattern = "^/"))]
     pub path: Option<String>,

@@ -221,6 +221,8 @@ class Service:
 
             def do_POST(self) -> None:
                 body = service.body(self.rfile.read(int(self.headers.get("Content-Length", 0)))).encode()
+                if self.path.endswith("/prepare"):
+                    body = b'{"state": "prepared"}'
                 self.send_response(service.status(self.path))
                 self.send_header("Content-Length", str(len(body)))
                 self.end_headers()

@@ -195,9 +195,9 @@ mod tests {
     const JSON: Option<&str> = Some("application/json; charset=utf-8");
     const HTML: Option<&str> = Some("text/html");
 
-    /// What follows from it as a response to `prepare`, and to `commit`.
+    /// What follows from it as a registered participant's response to `prepare`, and to `commit`.
     fn follows(response: &CallResult) -> (String, &'static str) {
-        let vote = match response.to_prepare() {
+        let vote = match response.to_prepare(true) {
             PrepareResult::Voted(Vote::Prepared) => "yes".to_owned(),
             PrepareResult::Voted(Vote::ReadOnly) => "reads".to_owned(),
             PrepareResult::Voted(Vote::No { reason }) => format!("no: {reason}"),
@@ -353,7 +353,7 @@ mod tests {
         for end in begins + 1..=body.len() {
             let response = interpret(200, None, &body[..end], BodyEnd::Complete);
             assert!(
-                matches!(response.to_prepare(), PrepareResult::Voted(Vote::No { .. })),
+                matches!(response.to_prepare(true), PrepareResult::Voted(Vote::No { .. })),
                 "{end}: {response:?}"
             );
         }
@@ -368,7 +368,7 @@ mod tests {
             (200, format!(r#"{{"state":"aborted","reason":["{long}"]}}"#)),
         ] {
             let response = interpret(status, JSON, body.as_bytes(), BodyEnd::Complete);
-            let PrepareResult::Voted(Vote::No { reason }) = response.to_prepare() else {
+            let PrepareResult::Voted(Vote::No { reason }) = response.to_prepare(true) else {
                 panic!("{response:?}")
             };
             assert!((MAX_TEXT_BYTES - 1..=MAX_TEXT_BYTES).contains(&reason.len()), "{reason}");

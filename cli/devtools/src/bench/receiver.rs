@@ -165,7 +165,7 @@ async fn handle_request(
     state: Arc<ReceiverState>,
 ) -> Result<Response<Full<Bytes>>, !> {
     if request.headers().contains_key(TRANSACTION_HEADER) {
-        return Ok(empty_response(handle_transaction_call(request, &state.branches).await));
+        return Ok(handle_transaction_call(request, &state.branches).await);
     }
     let delivery = request.method() == Method::POST;
     let key = request.headers().get("idempotency-key").and_then(|value| value.to_str().ok());
@@ -200,7 +200,10 @@ async fn handle_request(
 }
 
 /// Answers yes to every call in a transaction.
-async fn handle_transaction_call(request: Request<Incoming>, branches: &BranchLedger) -> StatusCode {
+async fn handle_transaction_call(
+    request: Request<Incoming>,
+    branches: &BranchLedger,
+) -> Response<Full<Bytes>> {
     let began = source::instant();
     let header = |name: &str| request.headers().get(name)?.to_str().ok();
     let call = match header("hub-tx-phase") {
@@ -208,18 +211,19 @@ async fn handle_transaction_call(request: Request<Incoming>, branches: &BranchLe
         Some("commit") => Call::Commit,
         Some("abort") => Call::Abort,
         // A participant that answers at once is not asked for its status.
-        _ => return StatusCode::NOT_FOUND,
+        _ => return empty_response(StatusCode::NOT_FOUND),
     };
     let id = header(TRANSACTION_HEADER).and_then(|id| uuid::Uuid::parse_str(id).ok());
     // The benchmark numbers its branches.
     let number = |branch: &str| branch.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(0);
     let branch = header("hub-tx-branch").map(number);
-    let (Some(id), Some(branch)) = (id, branch) else { return StatusCode::BAD_REQUEST };
+    let (Some(id), Some(branch)) = (id, branch) else { return empty_response(StatusCode::BAD_REQUEST) };
     if request.into_body().collect().await.is_err() {
-        return StatusCode::BAD_REQUEST;
+        return empty_response(StatusCode::BAD_REQUEST);
     }
     branches.record_call(id.as_u128(), branch, call, began.elapsed());
-    StatusCode::OK
+    let body = if call == Call::Prepare { r#"{"state":"prepared"}"# } else { "" };
+    Response::new(Full::from(body))
 }
 
 fn empty_response(status: StatusCode) -> Response<Full<Bytes>> {

@@ -45,34 +45,9 @@ pub(super) struct Branch<'a> {
 impl Branch<'_> {
     /// Makes a call as a leader of this epoch, and requires the `expected` response.
     pub(super) async fn expect(&self, call: Call, epoch: u64, expected: Expected) -> Result<(), String> {
-        self.expect_response(call, epoch, expected).await.map(drop)
-    }
-
-    /// Expects a yes vote that says `prepared`, or else a `status` that does: a service that answers 2xx to
-    /// everything does not know what it promises.
-    pub(super) async fn expect_prepared(&self) -> Result<(), String> {
-        let response = self.expect_response(Call::Prepare, 1, Expected::Yes).await?;
-        let names_state = matches!(response, CallResult::Response { state: Some(_), .. });
-        if names_state || self.expect_status(Some(BranchState::Prepared)).await.is_ok() {
-            return Ok(());
-        }
-        Err(format!(
-            "prepare was answered with {}, and neither that answer nor status names a state: any service that answers 2xx to \
-             everything would \"commit\"; answer {{\"state\": \"prepared\"}}",
-            describe(&response)
-        ))
-    }
-
-    /// Makes a call as a leader of this epoch, and returns the response if it is the `expected` one.
-    async fn expect_response(
-        &self,
-        call: Call,
-        epoch: u64,
-        expected: Expected,
-    ) -> Result<CallResult, String> {
         let response = self.call_with_retries(Some(call), epoch, RETRY_TIMEOUT).await;
         if expected.is_met_by(&response, call) {
-            return Ok(response);
+            return Ok(());
         }
         let hint = match (&response, expected) {
             (CallResult::Response { status: 401 | 403, .. }, _) => self.coordinator.signature_hint(),
@@ -81,6 +56,11 @@ impl Branch<'_> {
             }
             (CallResult::Response { state: Some(BranchState::ReadOnly), .. }, Expected::Yes) => {
                 "; describe work that changes something with --metadata or --own-metadata"
+            }
+            (CallResult::Response { status: 200..=299, state: None, .. }, Expected::Yes)
+                if call == Call::Prepare =>
+            {
+                r#"; answer {"state": "prepared"}, or the hub cannot tell a yes from a service that answers 2xx to everything"#
             }
             (CallResult::Response { status: 400..=499, .. }, Expected::Yes) if call == Call::Prepare => {
                 "; describe work that the participant can do with --metadata or --own-metadata"
@@ -213,10 +193,10 @@ impl Expected {
     }
 }
 
-/// Whether the hub accepts the answer as a yes vote, or as the end of the branch.
+/// Whether the hub accepts the answer of any service as a yes vote, or as the end of the branch.
 fn is_yes(response: &CallResult, call: Call) -> bool {
     match call {
-        Call::Prepare => response.to_prepare() == PrepareResult::Voted(Vote::Prepared),
+        Call::Prepare => response.to_prepare(false) == PrepareResult::Voted(Vote::Prepared),
         Call::Commit | Call::Abort => response.to_decision(call) == Phase2Result::Ended(BranchEnd::Done),
     }
 }

@@ -135,7 +135,7 @@ async fn check_vote(coordinator: &Coordinator) -> Result<(), String> {
     for (end, _) in OUTCOMES {
         coordinator
             .with_new_branch(async |branch| {
-                branch.expect_prepared().await?;
+                branch.expect(Call::Prepare, 1, Expected::Yes).await?;
                 branch.expect(end, 1, Expected::Yes).await
             })
             .await?;

@@ -309,7 +309,7 @@ impl World {
             return;
         }
         if call.call() == Call::Prepare {
-            if let PrepareResult::Voted(vote) = answer.to_prepare() {
+            if let PrepareResult::Voted(vote) = answer.to_prepare(false) {
                 self.received_votes[call.to] = Some(vote);
             }
             return;

@@ -68,7 +68,7 @@ impl Caller {
             },
             Self::Participant => {
                 let call = Call { body_limit: MAX_DRAINED_BODY, ..call };
-                match participant::parse_response(&client.call_with_body(call).await).to_prepare() {
+                match participant::parse_response(&client.call_with_body(call).await).to_prepare(true) {
                     PrepareResult::Voted(Vote::Prepared | Vote::ReadOnly) => "yes",
                     PrepareResult::Voted(Vote::No { .. }) => "no",
                     PrepareResult::Working | PrepareResult::Unknown => "ask again",

@@ -176,7 +176,14 @@ impl ParticipantCaller {
             if let Some(reason) = unclear_responses.record(&response) {
                 return Vote::No { reason };
             }
-            let meaning = if call.is_some() { response.to_prepare() } else { response.to_status_of_vote() };
+            let is_registered = self
+                .service(&task.participant.service)
+                .is_ok_and(|service| service.transactions_path.is_some());
+            let meaning = if call.is_some() {
+                response.to_prepare(is_registered)
+            } else {
+                response.to_status_of_vote()
+            };
             call = match meaning {
                 PrepareResult::Voted(vote) => return vote,
                 PrepareResult::Working => None,

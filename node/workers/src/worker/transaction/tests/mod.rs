@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::breaker::{Config, Gate};
-use hub_core::control::{BreakerCommand, Command, Reply, TransactionCommand};
+use hub_core::control::{BreakerCommand, Command, Registration, Reply, TransactionCommand};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{HoldKind, Status as MessageStatus};
 use hub_core::port::{
@@ -37,7 +37,7 @@ use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::{ShutdownTokens, Worker};
-use crate::worker::fake_control::{FakeControl, FakeCopy};
+use crate::worker::fake_control::{FakeControl, FakeCopy, registration};
 use crate::worker::fake_network::Listener;
 use crate::worker::{breaker, fake_network};
 
@@ -231,6 +231,27 @@ async fn one_says_no_and_nothing_happens() {
     assert_eq!(decision(&ended), (Outcome::Aborted, &Reason::VotedNo { branch: "two".parse().unwrap() }));
     for bank in [&one, &two] {
         assert_eq!(bank.state(ended.id), Some("aborted"), "whoever was asked is told");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_that_agrees_to_everything_votes_yes_only_if_it_has_registered_for_transactions() {
+    for (path, outcome, state) in
+        [(None, Outcome::Aborted, "aborted"), (Some("/transactions"), Outcome::Committed, "committed")]
+    {
+        let bank = FakeParticipant::start().await;
+        let receiver = FakeParticipant::start().await;
+        for call in ["prepare", "commit", "abort", "status"] {
+            receiver.respond_with(call, String::new());
+        }
+        let harness = Harness::start(&[("bank", &bank)]);
+        let registration = registration("receiver", ("i0", &receiver.url));
+        harness.control.register_as(Registration { transactions_path: path.map(Arc::from), ..registration });
+
+        let begun = harness.begin(&["bank", "receiver"], Some(RequestedPhase::Commit), 60);
+        let ended = harness.wait(begun, WaitUntil::Ended).await;
+
+        assert_eq!((decision(&ended).0, bank.state(ended.id)), (outcome, Some(state)));
     }
 }
 

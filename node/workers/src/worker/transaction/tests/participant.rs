@@ -162,5 +162,5 @@ async fn respond(
         _ => "aborted",
     };
     inner.rows.insert(id, next);
-    (StatusCode::OK, String::new())
+    (StatusCode::OK, format!(r#"{{"state":"{next}"}}"#))
 }

@@ -2,14 +2,12 @@
 //! gets.
 
 use hub_core::breaker::{Phase, Probe, Record};
-use hub_core::control::Registration;
 use hub_core::registry::{DeliverySettings, KeyFormat};
 use hub_core::trace::TraceContext;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::participant::ReceivedCall;
 use super::*;
-use crate::worker::fake_control::registration;
 use crate::worker::fake_network::Listener;
 
 pub(super) const COMMITTED: &str = r#"{"state":"committed"}"#;

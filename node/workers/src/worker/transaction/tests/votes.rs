@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Uri};
 use axum::response::IntoResponse;
 use hub_core::breaker::BreakerOverride;
 use hub_core::control::BreakerChange;
@@ -117,9 +117,11 @@ async fn once_a_breaker_has_closed_votes_begin_slowly_but_decisions_do_not_wait(
 #[tokio::test(start_paused = true)]
 async fn a_participant_that_asks_for_time_gets_it_before_it_is_asked_again() {
     let was_asked = Arc::new(AtomicBool::new(false));
-    let app = Router::new().fallback(move || async move {
-        if was_asked.swap(true, Ordering::SeqCst) {
+    let app = Router::new().fallback(move |uri: Uri| async move {
+        if !uri.path().ends_with("/prepare") {
             StatusCode::OK.into_response()
+        } else if was_asked.swap(true, Ordering::SeqCst) {
+            r#"{"state":"prepared"}"#.into_response()
         } else {
             (StatusCode::TOO_MANY_REQUESTS, [("retry-after", "2")]).into_response()
         }
