@@ -26,19 +26,14 @@ impl State {
             return Vec::new();
         }
 
-        let is_strict_taker = |name| {
-            self.services
-                .get(name)
-                .is_some_and(|service| service.is_strict() && service.accepts(&message.message_type))
-        };
         let subscriptions = self.subscriptions.get(&message.target).into_iter().flatten();
         subscriptions
-            .filter(|(name, _)| {
-                is_strict_taker(*name) && !self.access.withholds_copies(name, &message.target)
-            })
-            .filter(|(_, subscription)| {
-                subscription
-                    .matches(&message.message_type, &MetadataValues::parse(message.metadata.as_deref()))
+            .filter(|(name, subscription)| {
+                self.services.get(*name).filter(|service| service.is_strict()).is_some_and(|service| {
+                    let metadata = MetadataValues::parse(message.metadata.as_deref());
+                    subscription.selects(service, &message.message_type, &metadata)
+                        && !self.access.withholds_copies(name, &message.target)
+                })
             })
             .map(|(name, _)| name)
             .collect()

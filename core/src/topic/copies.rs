@@ -31,15 +31,16 @@ pub struct Publication<'a> {
 }
 
 impl<'a> Publication<'a> {
-    /// Finds the subscribers whose filters and message types fit, and that the topic's rule does not refuse.
+    /// Finds the subscribers whose subscriptions select it, and that the topic's rule does not refuse.
     #[must_use]
     pub fn new(message: &'a Message, state: &'a State) -> Self {
         let metadata = MetadataValues::parse(message.metadata.as_deref());
         let subscriptions = state.subscriptions.get(&message.target).into_iter().flatten();
         let mut subscribers: Vec<_> = subscriptions
-            .filter(|(_, subscription)| subscription.matches(&message.message_type, &metadata))
-            .filter_map(|(name, _)| state.services.get(name).map(AsRef::as_ref))
-            .filter(|service: &&Service| service.accepts(&message.message_type))
+            .filter_map(|(name, subscription)| {
+                let service: &Service = state.services.get(name)?;
+                subscription.selects(service, &message.message_type, &metadata).then_some(service)
+            })
             .collect();
 
         let denials = subscribers

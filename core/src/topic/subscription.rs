@@ -7,6 +7,8 @@ use hub_types::pattern::matches_pattern;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::registry::Service;
+
 /// Most subscribers of a topic.
 pub const MAX_SUBSCRIBERS: usize = 100;
 
@@ -26,6 +28,14 @@ impl Subscription {
     #[must_use]
     pub fn has_same_filters(&self, other: &Self) -> bool {
         self.message_types == other.message_types && self.metadata == other.metadata
+    }
+
+    /// Whether the subscriber gets a copy of a publication. The types of its registration narrow a pattern,
+    /// but exclude no type that the subscription names: an older release may have registered them again.
+    #[must_use]
+    pub fn selects(&self, subscriber: &Service, message_type: &str, metadata: &MetadataValues) -> bool {
+        let is_named = || self.message_types.iter().any(|named| **named == *message_type);
+        self.matches(message_type, metadata) && (subscriber.accepts(message_type) || is_named())
     }
 
     /// Whether a publication passes both filters.

@@ -208,6 +208,23 @@ async fn a_node_that_lags_copies_for_every_subscriber_whose_filters_and_types_fi
 }
 
 #[tokio::test]
+async fn a_type_that_a_subscription_names_is_copied_although_the_registration_lacks_it() {
+    let harness = Harness::new(BacklogLimits::NONE).await;
+    for (name, pattern) in [("named", "order.refunded"), ("narrowed", "order.*")] {
+        harness.subscribe_with(
+            Service { message_types: vec!["order.placed".into()], ..service(name, &[]) },
+            Subscription { message_types: vec![pattern.into()], ..Subscription::default() },
+        );
+    }
+    let sent = NewMessage { message_type: "order.refunded".into(), ..harness.embedded.message(TOPIC) };
+    harness.embedded.accept(sent.clone()).await;
+
+    assert!(harness.run_batch().await);
+
+    assert_eq!(targets(&harness.copies(sent.id).await), ["named"]);
+}
+
+#[tokio::test]
 async fn a_publication_without_subscribers_is_delivered_and_counted() {
     let harness = Harness::new(BacklogLimits::NONE).await;
     let id = harness.publish().await;
