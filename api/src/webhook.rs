@@ -22,6 +22,10 @@ pub struct DeliveredMessage {
     /// Its id, the same on every attempt.
     #[schema(format = "uuid")]
     pub id: String,
+    /// Only for the step of a saga, and its end message: drop repeats by this instead of the id. It stays the
+    /// same when the saga sends the message again under a new id.
+    #[schema(format = "uuid")]
+    pub idempotency_key: Option<String>,
     /// The service that sent it.
     pub sender_service: String,
     /// Your service.
@@ -115,6 +119,11 @@ pub struct SagaEnd {
     /// The replies to the actions that succeeded, by step, even if they were compensated.
     #[schema(value_type = Object)]
     pub replies: Value,
+    /// The steps whose reply the saga does not have, although there may have been one. Their entry in
+    /// `replies` is null. Absent if empty.
+    #[serde(default)]
+    #[schema(required = false)]
+    pub dropped_replies: Vec<String>,
     /// The values of the signals, by step. Only in a saga of which a step waits.
     #[schema(value_type = Object, required = false)]
     pub signals: Option<Value>,

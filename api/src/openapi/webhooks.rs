@@ -42,7 +42,7 @@ const TRACE: Header =
 const MESSAGE: &[Header] = &[
     (
         "Idempotency-Key",
-        "The message's id, the same on every attempt. In quotes if the service registered `delivery.idempotency_key: quoted`.",
+        "Drop repeats by this: the message's `idempotency_key` if it has one, or else its id. In quotes if the service registered `delivery.idempotency_key: quoted`.",
         ID,
         true,
     ),

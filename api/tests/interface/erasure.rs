@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::access::Scope;
-use hub_core::control::{ArchiveRow, Command, SagaCommand};
+use hub_core::control::{ArchiveRow, Command, Formats, SagaCommand};
 use hub_core::error::code;
 use hub_core::id::{MessageId, RequestId, SagaId};
 use hub_core::message::{Fingerprint, Status, Template};
@@ -177,8 +177,14 @@ async fn a_job_names_an_open_saga_once_even_if_only_a_later_step_matches() {
     let harness = harness().await;
     let fakes = &harness.fakes;
     let id = start(&harness).await;
-    let first =
-        fakes.control.view().sagas.get(id).unwrap().message(fakes.clock.now(), Duration::MAX).unwrap();
+    let first = fakes
+        .control
+        .view()
+        .sagas
+        .get(id)
+        .unwrap()
+        .message(fakes.clock.now(), Duration::MAX, Formats::NEWEST)
+        .unwrap();
     let ids = json!([first.id]);
     fakes.store.accept(vec![first], AcceptMode::Always, fakes.clock.instant()).await.unwrap();
 

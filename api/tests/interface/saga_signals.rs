@@ -4,13 +4,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hub_core::access::Scope;
-use hub_core::control::{ArchiveRow, Command, SagaCommand};
+use hub_core::control::{ArchiveRow, Command, Formats, SagaCommand};
 use hub_core::error::code;
-use hub_core::id::SagaId;
+use hub_core::id::{RequestId, SagaId};
 use hub_core::port::{AcceptMode, Clock, MessageStore, TransactionStore};
-use hub_core::saga::{Outcome, RETENTION};
+use hub_core::saga::{Outcome, RETENTION, Report};
 use jsonwebtoken::{EncodingKey, Header};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use crate::fakes::NOW_MS;
 use crate::harness::{Call, Harness, SECRET, TestResponse, token};
@@ -393,7 +394,7 @@ async fn a_manager_is_offered_the_replay_of_a_stuck_saga_only_at_its_own_service
 /// Lets `printer` receive the action of `pay`, and returns a call to one of its routes.
 async fn receive_action(harness: &Harness, id: SagaId) -> impl Fn(&str, Value) -> Call {
     let (fakes, printer) = (&harness.fakes, token("printer", &[Scope::MessagesReceive]));
-    let action = saga(harness, id).message(fakes.clock.now(), Duration::MAX).unwrap();
+    let action = saga(harness, id).message(fakes.clock.now(), Duration::MAX, Formats::NEWEST).unwrap();
     let message = action.id;
     fakes.store.accept(vec![action], AcceptMode::Always, fakes.clock.instant()).await.unwrap();
     harness
@@ -422,11 +423,23 @@ async fn after_an_abort_an_extension_says_so_and_the_overview_names_the_saga_tha
 
 #[tokio::test]
 async fn an_ack_warns_of_a_reply_that_its_saga_cannot_keep() {
-    for (length, warnings) in [(4_094, 0), (4_095, 1)] {
-        let harness = Harness::with_all_modes(|_| {}).await;
-        let call = receive_action(&harness, start(&harness).await).await;
+    let longest = json!("x".repeat(65_534));
+    let action = json!({"message_type": "t", "content": 1});
+    let steps = ["a", "b", "c", "d", "e"]
+        .map(|name| json!({"name": name, "target_service": "printer", "action": action}));
 
-        let acked = harness.call(call("ack", json!({"reply": "x".repeat(length)}))).await.expect(200).json();
+    for (earlier_replies, warnings) in [(3, 0), (4, 1)] {
+        let harness = Harness::with_all_modes(|_| {}).await;
+        let started = as_shop(&harness, post("", json!({"steps": steps}))).await.expect(202).json();
+        let id = started["id"].as_str().unwrap().parse().unwrap();
+        for _ in 0..earlier_replies {
+            let report = Report { reply: Some(longest.to_string().into()), ..Outcome::Delivered.into() };
+            let advance = SagaCommand::Advance { id, message: saga(&harness, id).current.message, report };
+            harness.fakes.control.apply(RequestId(Uuid::nil()), Command::Saga(advance));
+        }
+        let call = receive_action(&harness, id).await;
+
+        let acked = harness.call(call("ack", json!({"reply": longest}))).await.expect(200).json();
 
         assert_eq!(acked["warnings"].as_array().map_or(0, Vec::len), warnings);
     }

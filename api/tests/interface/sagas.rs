@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::access::Scope;
-use hub_core::control::{ArchiveRow, Command, SagaCommand};
+use hub_core::control::{ArchiveRow, Command, Formats, SagaCommand};
 use hub_core::error::code;
 use hub_core::id::{MessageId, RequestId, SagaId};
 use hub_core::message::Status;
@@ -48,7 +48,7 @@ pub fn set_status(harness: &Harness, message: MessageId, status: Status) {
 /// Stores the current message, and reports that it was delivered or is a dead letter.
 pub async fn advance(harness: &Harness, id: SagaId, outcome: Outcome) {
     let fakes = &harness.fakes;
-    let new = saga(harness, id).message(fakes.clock.now(), Duration::MAX).unwrap();
+    let new = saga(harness, id).message(fakes.clock.now(), Duration::MAX, Formats::NEWEST).unwrap();
     let message = new.id;
     fakes.store.accept(vec![new], AcceptMode::Always, fakes.clock.instant()).await.unwrap();
     set_status(
@@ -327,7 +327,7 @@ async fn an_erasure_waits_until_the_end_message_is_stored_and_then_includes_it()
     };
 
     let too_early = erase().await;
-    let end = saga(&harness, id).end_message(fakes.clock.now(), Duration::MAX).unwrap();
+    let end = saga(&harness, id).end_message(fakes.clock.now(), Duration::MAX, Formats::NEWEST).unwrap();
     assert_eq!(too_early, json!({"erased": [], "skipped": [{"id": end.id, "status": "pending"}]}));
 
     fakes.store.accept(vec![end.clone()], AcceptMode::Always, fakes.clock.instant()).await.unwrap();

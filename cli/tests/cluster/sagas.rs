@@ -49,12 +49,16 @@ async fn waiting_message(user: &User<'_>) -> anyhow::Result<String> {
     .await
 }
 
-async fn expect_steps(url: &str, phase: &str, steps: [&str; 2]) -> anyhow::Result<()> {
+/// Processes these steps, and returns their messages.
+async fn expect_steps(url: &str, phase: &str, steps: [&str; 2]) -> anyhow::Result<Vec<Value>> {
+    let mut messages = Vec::new();
     for step in steps {
-        let saga = &process(url).await?["saga"];
+        let message = process(url).await?;
+        let saga = &message["saga"];
         ensure!(saga["phase"] == phase && saga["step"] == step, "{saga} instead of the {phase} of {step}");
+        messages.push(message);
     }
-    Ok(())
+    Ok(messages)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,7 +72,7 @@ async fn a_restored_saga_is_stuck_until_an_operator_moves_it_forward_or_back() -
     waiting_message(&user).await?;
     user.succeed("backup save hub.backup").await?;
     // The backup does not know these.
-    expect_steps(&node.url, "action", ["a", "b"]).await?;
+    let lost = expect_steps(&node.url, "action", ["a", "b"]).await?;
     node.stop().await;
 
     for (decision, phase, steps, end) in
@@ -97,7 +101,14 @@ async fn a_restored_saga_is_stuck_until_an_operator_moves_it_forward_or_back() -
         assert_ne!(user.run(&format!("sagas retry {saga}")).await?.0, Some(0));
         let confirmation = if decision == "retry" { " --nothing-undone" } else { "" };
         user.succeed(&format!("sagas {decision} {saga}{confirmation}")).await?;
-        expect_steps(&node.url, phase, steps).await?;
+        for message in expect_steps(&node.url, phase, steps).await? {
+            let is_known = |field: &str| lost.iter().any(|earlier| earlier[field] == message[field]);
+            assert_eq!(
+                (is_known("id"), is_known("idempotency_key")),
+                (false, phase == "action"),
+                "{message}"
+            );
+        }
         assert_eq!(user.succeed(&format!("sagas get {saga} --wait 1m")).await?["status"], end);
         user.succeed("schedules run nightly").await?;
         node.stop().await;

@@ -37,6 +37,7 @@ impl Derivation {
             // These describe the original alone.
             saga: _,
             ended_saga: _,
+            delivery_key: _,
             replaces: _,
             topic_as_of: _,
             erased_at: _,
@@ -55,6 +56,7 @@ impl Derivation {
             backfill: self == Self::Backfill,
             saga: None,
             ended_saga: None,
+            delivery_key: None,
             topic_as_of: None,
             erased_at: None,
         }
@@ -172,6 +174,7 @@ mod tests {
             tenant: Some("acme".into()),
             backfill: true,
             ended_saga: Some(SagaId(Uuid::max())),
+            delivery_key: Some(Uuid::max()),
         };
         Message {
             id: id(1),

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use uuid::Uuid;
 
-use crate::id::{MessageId, SagaId, ServiceName};
+use crate::id::{MessageId, SagaId, ServiceName, StepName};
 use crate::origin::{SagaContext, SagaOrigin, ScheduleOrigin};
 use crate::time::Timestamp;
 
@@ -51,6 +52,10 @@ pub struct Extras {
     /// On whose behalf it is sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<Arc<str>>,
+    /// The idempotency key that its target gets in place of the id. It is stored, so that all attempts have
+    /// the same one, whichever version has made the message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delivery_key: Option<Uuid>,
 }
 
 /// What the message of a saga carries.
@@ -66,13 +71,16 @@ pub struct SagaExtras {
     /// Whether its own step waits for a signal.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waits: bool,
+    /// The steps whose null in `replies` stands for a reply that the saga does not have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dropped_replies: Vec<StepName>,
 }
 
 impl SagaExtras {
     /// Those of a saga without waits.
     #[must_use]
     pub fn new(origin: SagaOrigin, replies: &str) -> Self {
-        Self { origin, replies: replies.to_owned(), signals: None, waits: false }
+        Self { origin, replies: replies.to_owned(), signals: None, waits: false, dropped_replies: Vec::new() }
     }
 
     /// What the target gets.
@@ -83,7 +91,8 @@ impl SagaExtras {
         let SagaOrigin { id, step, phase } = self.origin.clone();
         let replies = RawValue::from_string(self.replies.clone())?;
         let signals = self.signals.clone().map(RawValue::from_string).transpose()?;
-        Ok(SagaContext { id, step, phase, replies, signals, waits: self.waits })
+        let dropped_replies = self.dropped_replies.clone();
+        Ok(SagaContext { id, step, phase, replies, dropped_replies, signals, waits: self.waits })
     }
 }
 
@@ -138,8 +147,6 @@ impl Extras {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
 
     #[test]

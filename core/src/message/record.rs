@@ -109,6 +109,12 @@ impl Message {
         self.extras.as_ref()?.saga_id()
     }
 
+    /// See [`Extras::delivery_key`].
+    #[must_use]
+    pub fn delivery_key(&self) -> Option<uuid::Uuid> {
+        self.extras.as_ref()?.delivery_key
+    }
+
     /// The run, if a schedule has sent it.
     #[must_use]
     pub fn schedule(&self) -> Option<&ScheduleOrigin> {

@@ -8,6 +8,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::{Cause, Outcome, Saga};
+use crate::control::Formats;
 use crate::id::MessageId;
 use crate::message::{Extras, NewMessage, Template, derived_id, hash_parts};
 use crate::time::Timestamp;
@@ -22,7 +23,7 @@ impl Saga {
 
     /// That message, to be stored `now`. `None` after an erasure, which waits until the store has it.
     #[must_use]
-    pub fn end_message(&self, now: Timestamp, max_age: Duration) -> Option<NewMessage> {
+    pub fn end_message(&self, now: Timestamp, max_age: Duration, formats: Formats) -> Option<NewMessage> {
         let id = self.end_message_id().filter(|_| self.erased_at.is_none())?;
         let on_end = self.definition.on_end.as_ref()?;
         let template = Template { content: self.end_content(&on_end.content).into(), ..on_end.clone() };
@@ -32,7 +33,9 @@ impl Saga {
             self.definition.steps.iter().find_map(|step| step.action.as_ref()?.correlation_id.as_deref());
         let correlation_id = of_steps.map_or_else(|| self.correlation_id(), str::to_owned);
 
-        let extras = Extras { ended_saga: Some(self.id), ..Extras::default() };
+        let delivery_key =
+            (formats >= Formats::V0_7).then(|| self.delivery_key(["end", self.status().as_str()]));
+        let extras = Extras { ended_saga: Some(self.id), delivery_key, ..Extras::default() };
         Some(NewMessage {
             traceparent: self.definition.traceparent.clone(),
             ordering_key: self.definition.key.as_deref().map(|key| end_ordering_key(key).into()),
@@ -44,16 +47,19 @@ impl Saga {
     fn end_content(&self, context: &str) -> String {
         let (failed_step, rejection) = self.failure().unzip();
         let failed_step = failed_step.and_then(|index| self.definition.steps.get(index));
+        let dropped = self.dropped_replies();
+        let dropped = (!dropped.is_empty()).then(|| format!(r#","dropped_replies":{}"#, json!(dropped)));
         let signals = self.signal_values().map(|values| format!(r#","signals":{values}"#));
 
         format!(
-            r#"{{"saga_id":"{}","status":"{}","cause":{},"failed_step":{},"rejection":{},"replies":{}{},"context":{context}}}"#,
+            r#"{{"saga_id":"{}","status":"{}","cause":{},"failed_step":{},"rejection":{},"replies":{}{}{},"context":{context}}}"#,
             self.id,
             self.status().as_str(),
             json!(self.cause.map(Cause::as_str)),
             json!(failed_step.map(|step| step.name.as_str())),
             rejection.flatten().as_deref().unwrap_or("null"),
             self.replies(),
+            dropped.unwrap_or_default(),
             signals.unwrap_or_default(),
         )
     }

@@ -68,6 +68,7 @@ impl Saga {
         if !is_certain {
             report.outcome = Outcome::Failed;
         }
+        self.fit_reply(&mut report);
 
         let rolls_back =
             self.is_before_pivot() || (self.is_at_pivot() && report.outcome == Outcome::Rejected);

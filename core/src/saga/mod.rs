@@ -9,6 +9,7 @@
 mod definition;
 mod end;
 mod instruction;
+mod kept_replies;
 mod observation;
 mod record;
 mod repeat;
@@ -20,7 +21,8 @@ mod transition;
 
 pub use definition::{Definition, MAX_DEFINITION_BYTES, MAX_STEPS, MAX_TIMEOUT_S, MAX_WAIT_S, Step};
 pub use instruction::Instruction;
-pub use observation::{LONG_REPLY_ERROR, MAX_REPLY_BYTES, Observation, TARGET_IS_TOPIC_ERROR};
+pub use kept_replies::NO_ROOM_FOR_REPLY_ERROR;
+pub use observation::{Observation, TARGET_IS_TOPIC_ERROR};
 pub use record::{Cause, Move, Outcome, Progress, Report, Resolution, Saga, Status, StuckReason};
 pub use signal::{LateSignal, MAX_SIGNAL_BYTES, Signal, SignalContent, Wait};
 pub use table::{Limits, RETENTION, Sagas};

@@ -8,17 +8,13 @@ use crate::delivery::{AttemptOutcome, DeadReason, Unreadable, refuses_content};
 use crate::message::{Attempt, Record, Status};
 use crate::topic::copies_of;
 
-/// The longest reply that a saga keeps, in bytes.
-pub const MAX_REPLY_BYTES: usize = 4 << 10;
 /// The status with which a participant rejects a step for good.
 const REJECTION: u16 = 422;
 
 /// The error message of a saga's message whose target has become a topic.
 pub const TARGET_IS_TOPIC_ERROR: &str = "its participant was removed, and a topic has that name now";
 
-/// What a participant is told about a reply that is longer than [`MAX_REPLY_BYTES`].
-pub const LONG_REPLY_ERROR: &str =
-    "the reply has more than the 4096 bytes that a saga keeps, so later steps and the end message get null";
+const CUT_REPLY_ERROR: &str = "the reply was not kept: it was cut off, not text, or over 64 KiB";
 
 /// What the store says about a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -61,11 +57,10 @@ impl Observation {
 
         let has_reply = matches!(outcome, Outcome::Delivered | Outcome::Rejected);
         let body = last_sent.filter(|_| has_reply).and_then(Attempt::reply_body);
-        let reply = body.as_ref().map(|body| body.get()).filter(|text| *text != r#""""#);
+        let reply = body.as_ref().map(|body| body.get()).filter(|text| *text != r#""""#).map(Arc::from);
 
-        let is_too_long = reply.is_some_and(|text| text.len() > MAX_REPLY_BYTES);
-        let error = error_of(record).or_else(|| is_too_long.then(|| LONG_REPLY_ERROR.into()));
-        let reply = reply.filter(|_| !is_too_long).map(Arc::from);
+        let is_cut = has_reply && last_sent.is_some() && body.is_none();
+        let error = error_of(record).or_else(|| is_cut.then(|| CUT_REPLY_ERROR.into()));
         Self { status, report: Report { outcome, reply, error }, is_final_rejection }
     }
 

@@ -1,14 +1,15 @@
 //! A saga as the control state keeps it, and the message of its current move.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::{Definition, Signal, Step, Wait};
+use crate::control::Formats;
 use crate::id::{MessageId, SagaId, ServiceName};
-use crate::message::{Extras, NewMessage, SagaExtras};
+use crate::message::{Extras, NewMessage, SagaExtras, derived_id};
 use crate::origin::{SagaOrigin, SagaPhase};
 use crate::time::Timestamp;
 
@@ -144,9 +145,9 @@ impl Outcome {
 pub struct Report {
     /// How it has ended.
     pub outcome: Outcome,
-    /// JSON text of the response that has accepted or rejected it, unless that is empty or too long.
+    /// JSON text of the response that has accepted or rejected it, unless that is empty or not kept.
     pub reply: Option<Arc<str>>,
-    /// Why it was not delivered, or why its reply is not kept.
+    /// Why it was not delivered. A delivered message has an error only if its reply is not kept.
     pub error: Option<Arc<str>>,
 }
 
@@ -373,17 +374,23 @@ impl Saga {
 
     /// The message of the current move, to be stored `now`. `None` if its step has no action.
     #[must_use]
-    pub fn message(&self, now: Timestamp, max_age: Duration) -> Option<NewMessage> {
+    pub fn message(&self, now: Timestamp, max_age: Duration, formats: Formats) -> Option<NewMessage> {
         let step = self.step()?;
         let template = step.template(self.current.phase)?;
         let origin = SagaOrigin { id: self.id, step: step.name.clone(), phase: self.current.phase };
+
+        // A node of version 0.6 would store the message without the extras that it does not know.
+        let has_v0_7 = formats >= Formats::V0_7;
         let saga = Some(SagaExtras {
             origin,
             replies: self.replies(),
             signals: self.signal_values(),
             waits: step.wait_s.is_some(),
+            dropped_replies: if has_v0_7 { self.dropped_replies() } else { Vec::new() },
         });
-        let extras = Extras { keep_reply: true, saga, ..Extras::default() };
+        let delivery_key =
+            has_v0_7.then(|| self.delivery_key([self.current.phase.as_str(), step.name.as_str()]));
+        let extras = Extras { keep_reply: true, saga, delivery_key, ..Extras::default() };
         Some(NewMessage {
             expires_at: self.expires_at(),
             traceparent: self.definition.traceparent.clone(),
@@ -396,18 +403,12 @@ impl Saga {
         format!("saga:{}", self.id)
     }
 
-    /// JSON text of the replies to the actions that are done.
-    pub(super) fn replies(&self) -> String {
-        let done = self.moves().filter(|one| one.phase == SagaPhase::Action && one.is_done());
-        let reports: BTreeMap<usize, Option<&Report>> =
-            done.map(|one| (one.step, one.report.as_ref())).collect();
-
-        self.by_step_name(|step| {
-            self.definition.steps.get(step)?.action.as_ref()?;
-            // What an operator has done by hand has no reply, only an earlier rejection.
-            let delivered = reports.get(&step)?.filter(|report| report.outcome == Outcome::Delivered);
-            Some(delivered.and_then(|report| report.reply.as_deref()).unwrap_or("null"))
-        })
+    /// An idempotency key for the target of one of its messages. Unlike the message's id, it depends only on
+    /// the saga's id and on `purpose`, so no retry or restore changes it. Targets store these keys, so never
+    /// change how they are made.
+    pub(super) fn delivery_key(&self, purpose: [&str; 2]) -> Uuid {
+        let [first, second] = purpose.map(str::as_bytes);
+        derived_id(MessageId(self.id.0).time(), &[b"saga delivery", self.id.0.as_bytes(), first, second]).0
     }
 
     /// JSON text of an object with the JSON texts that `value` gives for the indexes of the steps. The names

@@ -8,12 +8,15 @@ use uuid::Uuid;
 
 use super::Outcome::{Delivered, Failed, NotSent, Rejected};
 use super::*;
+use crate::control::Formats;
 use crate::delivery::{self, AttemptResult, RetryPolicy, TargetResponse, TransportError};
 use crate::id::{NodeId, SagaId};
 use crate::message::Status::{Cancelled, DeadLetter, Discarded};
 use crate::message::{self, Attempt, Record, Template};
 use crate::time::Timestamp;
 
+mod delivery_keys;
+mod replies;
 mod waits;
 
 const START: Timestamp = Timestamp::EARLIEST_NOW;
@@ -45,7 +48,7 @@ pub(crate) fn definition(shape: &str) -> Definition {
 }
 
 pub(crate) fn first_message() -> message::NewMessage {
-    after("c", &[]).message(START, DAY).unwrap()
+    after("c", &[]).message(START, DAY, Formats::NEWEST).unwrap()
 }
 
 fn after(shape: &str, outcomes: &[Outcome]) -> Saga {
@@ -100,7 +103,7 @@ fn record(status: message::Status, policy: &RetryPolicy, responses: &[TargetResp
     }
 
     Record {
-        message: after("p", &[]).message(START, DAY).unwrap().to_message(),
+        message: after("p", &[]).message(START, DAY, Formats::NEWEST).unwrap().to_message(),
         status,
         retry_count: 0,
         processed_at: Some(START),
@@ -256,11 +259,15 @@ fn the_timeout_applies_only_before_the_pivot_and_not_to_a_last_step_that_is_done
         [("cp", "compensating 0", Some(Cause::Timeout)), ("c", "completed", None), ("p-", "running 1", None)]
     {
         let mut saga = after(shape, &[]);
-        assert_eq!(saga.message(START, DAY).unwrap().expires_at.is_some(), shape != "p-");
+        assert_eq!(saga.message(START, DAY, Formats::NEWEST).unwrap().expires_at.is_some(), shape != "p-");
         report(&mut saga, Delivered, START.plus(DAY));
         assert_eq!((position(&saga).as_str(), saga.cause), (expected, cause));
     }
-    assert_eq!(after("c", &[Failed]).message(START, DAY).unwrap().expires_at, None, "a compensation");
+    assert_eq!(
+        after("c", &[Failed]).message(START, DAY, Formats::NEWEST).unwrap().expires_at,
+        None,
+        "a compensation"
+    );
 }
 
 #[test]
@@ -352,7 +359,7 @@ fn a_message_carries_the_replies_of_the_actions_that_are_done() {
     for (outcome, reply) in [(Delivered, r#"{"n":1e400}"#), (Rejected, r#""no""#)] {
         saga.advance(saga.current.message, Report { reply: Some(reply.into()), ..outcome.into() }, START);
     }
-    let message = saga.message(START, DAY).unwrap().to_message();
+    let message = saga.message(START, DAY, Formats::NEWEST).unwrap().to_message();
     assert_eq!(&*message.message_type, "undo");
     assert_eq!(message.saga().unwrap().replies, r#"{"s0":null,"s1":{"n":1e400}}"#);
     assert_eq!(*message.metadata.unwrap(), format!(r#"{{"correlation_id":"saga:{}"}}"#, saga.id));
@@ -364,7 +371,7 @@ fn the_rejection_of_a_step_that_is_done_by_hand_is_not_passed_on_as_its_reply() 
     let rejection = Report { reply: Some(r#""no""#.into()), ..Rejected.into() };
     assert!(saga.advance(saga.current.message, rejection, START));
     saga.resolve(saga.current.message, resolution(true), START).unwrap();
-    let extras = saga.message(START, DAY).unwrap().extras.unwrap();
+    let extras = saga.message(START, DAY, Formats::NEWEST).unwrap().extras.unwrap();
     assert_eq!(extras.saga.as_ref().unwrap().replies, r#"{"s0":null,"s1":null}"#);
 }
 
@@ -441,7 +448,7 @@ fn announcing(outcomes: &[Outcome]) -> Saga {
 }
 
 fn end_content(saga: &Saga) -> Value {
-    serde_json::from_str(&saga.end_message(START, DAY).unwrap().content).unwrap()
+    serde_json::from_str(&saga.end_message(START, DAY, Formats::NEWEST).unwrap().content).unwrap()
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use uuid::Uuid;
 
 use crate::id::MessageId;
 use crate::message::MessageStatus;
@@ -45,6 +46,11 @@ pub struct ReceivedMessage<'a> {
     /// Its id, the same on every attempt.
     #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
     pub id: MessageId,
+    /// Only for the step of a saga, and its end message: drop repeats by this instead of the id. It stays the
+    /// same when the saga sends the message again under a new id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "uuid"))]
+    pub idempotency_key: Option<Uuid>,
     /// The service that sent it.
     #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub sender_service: Cow<'a, str>,

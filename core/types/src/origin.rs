@@ -50,15 +50,19 @@ pub struct SagaContext {
     /// The saga.
     #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
     pub id: SagaId,
-    /// The name of the step. Recognise a repeat by saga and step: an operator's retry has a new message id.
+    /// The name of the step.
     #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub step: StepName,
     /// Whether to do the step, or to undo it.
     pub phase: SagaPhase,
-    /// The replies to the actions that are done, by step. Null stands for one that is empty or longer than 4
-    /// KiB.
+    /// The replies to the actions that are done, by step. Null stands for one that is empty, or is named in
+    /// `dropped_replies`.
     #[cfg_attr(feature = "openapi", schema(value_type = Object))]
     pub replies: Box<RawValue>,
+    /// The steps whose reply the saga does not have, although there may have been one. Absent if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<String>, required = false))]
+    pub dropped_replies: Vec<StepName>,
     /// The values of the signals so far, by step. Only in a saga of which a step waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]

@@ -100,8 +100,8 @@ impl Delivery<'_> {
             content,
             metadata,
             ordering_key,
-            // The target gets the tenant, the publication, the saga and the schedule, but not what only
-            // steers the hub.
+            // The target gets the key, the tenant, the publication, the saga and the schedule, but not what
+            // only steers the hub.
             extras: _,
             // The caller has formatted these.
             id: _,
@@ -125,6 +125,9 @@ impl Delivery<'_> {
         body.push_str(r#","metadata":"#);
         body.push_str(metadata);
         let _ = write!(body, r#","created_at":"{created_at}","attempt":{}"#, self.attempt);
+        if let Some(key) = self.message.delivery_key() {
+            let _ = write!(body, r#","idempotency_key":"{key}""#);
+        }
         if let Some(key) = ordering_key {
             body.push_str(r#","ordering_key":"#);
             push_json(&mut body, key);
@@ -136,13 +139,16 @@ impl Delivery<'_> {
         if let Some((topic, publication)) = self.message.publication() {
             let _ = write!(body, r#","topic":"{topic}","publication_id":"{publication}""#);
         }
-        if let Some(SagaExtras { origin, replies, signals, waits }) = self.message.saga() {
+        if let Some(SagaExtras { origin, replies, signals, waits, dropped_replies }) = self.message.saga() {
             let SagaOrigin { id, step, phase } = origin;
             let phase = phase.as_str();
             let _ = write!(
                 body,
                 r#","saga":{{"id":"{id}","step":"{step}","phase":"{phase}","replies":{replies}"#
             );
+            if !dropped_replies.is_empty() {
+                let _ = write!(body, r#","dropped_replies":{}"#, serde_json::json!(dropped_replies));
+            }
             if let Some(signals) = signals {
                 let _ = write!(body, r#","signals":{signals}"#);
             }
@@ -172,9 +178,10 @@ impl Delivery<'_> {
         if let Some(id) = header(id) {
             headers.insert(CE_ID, id.clone());
             headers.insert(WEBHOOK_ID, id.clone());
-            let key = match self.service.delivery.idempotency_key {
-                KeyFormat::Bare => Some(id),
-                KeyFormat::Quoted => header(&format!("\"{}\"", message.id)),
+            let key = match (self.service.delivery.idempotency_key, message.delivery_key()) {
+                (KeyFormat::Bare, None) => Some(id),
+                (KeyFormat::Bare, Some(key)) => header(&key.to_string()),
+                (KeyFormat::Quoted, key) => header(&format!("\"{}\"", key.unwrap_or(message.id.0))),
             };
             headers.extend(key.map(|key| (IDEMPOTENCY_KEY, key)));
         }
@@ -285,9 +292,10 @@ mod tests {
     use std::time::Duration;
 
     use hub_core::delivery::RetryPolicy;
-    use hub_core::message::Priority;
+    use hub_core::message::{Extras, Priority};
     use hub_core::registry::{DeliverySettings, Health, HealthCheck};
     use hub_core::time::Timestamp;
+    use serde_json::json;
 
     use super::*;
 
@@ -327,11 +335,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn targets_get_true_dates_where_the_cluster_was_founded_a_day_ahead() {
-        let date: Timestamp = "2026-12-20T08:00:05Z".parse().unwrap();
-        let now = Moment { time: date.plus(Duration::from_secs(86_400)), date };
-        let message = Message {
+    fn message(created_at: Timestamp) -> Message {
+        Message {
             id: "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10".parse().unwrap(),
             sender: "sender".parse().unwrap(),
             target: "target".parse().unwrap(),
@@ -339,13 +344,57 @@ mod tests {
             content: "1".into(),
             metadata: None,
             priority: Priority::default(),
-            created_at: now.time.minus(Duration::from_secs(5)),
+            created_at,
             expires_at: None,
             max_retries: None,
             traceparent: None,
             ordering_key: None,
             extras: None,
+        }
+    }
+
+    #[test]
+    fn the_step_of_a_saga_has_its_own_idempotency_key_and_names_the_dropped_replies() {
+        const KEY: &str = "019ab0c4-7d1e-7a3b-8f52-000000000001";
+        let origin =
+            serde_json::from_value(json!({"id": KEY, "step": "pay", "phase": "compensation"})).unwrap();
+        let saga = SagaExtras {
+            dropped_replies: vec!["pay".parse().unwrap()],
+            ..SagaExtras::new(origin, r#"{"pay":null}"#)
         };
+        let context = json!(saga.to_context().unwrap());
+        let extras = Extras { saga: Some(saga), delivery_key: KEY.parse().ok(), ..Extras::default() };
+        let message = Message { extras: Some(Arc::new(extras)), ..message(Timestamp::EPOCH) };
+
+        for (format, expected) in
+            [(KeyFormat::Bare, KEY.to_owned()), (KeyFormat::Quoted, format!("\"{KEY}\""))]
+        {
+            let mut service = service();
+            service.delivery.idempotency_key = format;
+            let delivery = Delivery {
+                message: &message,
+                attempt: 1,
+                snoozes: 0,
+                service: &service,
+                instance: &instance(),
+                now: Moment { time: Timestamp::EPOCH, date: Timestamp::EPOCH },
+                context: None,
+            };
+
+            let call = delivery.to_call(Duration::from_secs(1)).unwrap();
+
+            let body: serde_json::Value = serde_json::from_slice(&call.body).unwrap();
+            assert_eq!(call.headers[IDEMPOTENCY_KEY], expected);
+            assert_eq!(call.headers[WEBHOOK_ID], message.id.to_string());
+            assert_eq!([&body["idempotency_key"], &body["saga"]], [&json!(KEY), &context]);
+        }
+    }
+
+    #[test]
+    fn targets_get_true_dates_where_the_cluster_was_founded_a_day_ahead() {
+        let date: Timestamp = "2026-12-20T08:00:05Z".parse().unwrap();
+        let now = Moment { time: date.plus(Duration::from_secs(86_400)), date };
+        let message = message(now.time.minus(Duration::from_secs(5)));
         let service = service();
         let instance = instance();
         let delivery = Delivery {

@@ -56,6 +56,7 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
             erased_at: None,
             tenant: Some("tenant".into()),
             ended_saga: Some(SagaId(id.0)),
+            delivery_key: Some(id.0),
             topic: Some(sender),
             publication_id: Some(id),
             saga: "pay".parse().ok().map(|step| SagaExtras {
@@ -63,6 +64,7 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
                 replies: "{\"a\": \"\\u0000 \u{c4}\", \"n\": 1.50e2}".to_owned(),
                 signals: Some("{\"pay\": \"\\u0000\"}".to_owned()),
                 waits: true,
+                dropped_replies: "reserve".parse().into_iter().collect(),
             }),
             schedule: "nightly"
                 .parse()

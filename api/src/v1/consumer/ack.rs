@@ -12,7 +12,7 @@ use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
 use hub_core::message::{Attempt, MAX_REPLY_BYTES, Status, Summary};
 use hub_core::port::{AckOutcome, Consistency};
-use hub_core::saga;
+use hub_core::saga::{NO_ROOM_FOR_REPLY_ERROR, Saga};
 use hub_types::consumer::AttemptAck;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -99,9 +99,11 @@ pub(super) async fn ack(
     }
 
     // After the ack, the saga soon has another message.
-    let is_lost = reply.is_some_and(|reply| reply.get().len() > saga::MAX_REPLY_BYTES)
-        && hub.view.with(|state| state.sagas.by_message().contains_key(&message));
-    let warnings = if is_lost { vec![saga::LONG_REPLY_ERROR] } else { Vec::new() };
+    let is_lost = reply.is_some_and(|reply| {
+        let lacks_room = |saga: &Arc<Saga>| !saga.has_room_for_reply(reply.get().len());
+        hub.view.with(|state| state.sagas.by_message().get(&message).is_some_and(lacks_room))
+    });
+    let warnings = if is_lost { vec![NO_ROOM_FOR_REPLY_ERROR] } else { Vec::new() };
 
     let ack = Ack { message, attempt, reply: reply.map(|reply| reply.get().into()), reply_dropped };
     let view = ack_all(&hub, &change, vec![ack]).await?.pop().ok_or_else(Problem::internal)??;

@@ -163,6 +163,7 @@ fn received_message(leased: &Claimed) -> Result<ReceivedMessage<'_>, serde_json:
     let trace = traceparent.as_deref().and_then(TraceContext::parse);
     Ok(ReceivedMessage {
         id: *id,
+        idempotency_key: leased.message.delivery_key(),
         sender_service: sender.as_str().into(),
         target_service: target.as_str().into(),
         message_type: Cow::Borrowed(message_type),

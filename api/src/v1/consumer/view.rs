@@ -29,7 +29,7 @@ pub(super) struct LeaseView {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::SagaCause>)]
     pub(super) saga_cause: Option<&'static str>,
-    /// After an ack: what its sender will not get, such as a reply that is too long for a saga.
+    /// After an ack: what its sender will not get, such as a reply for which its saga has no room.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false, value_type = Vec<String>)]
     pub(super) warnings: Vec<&'static str>,

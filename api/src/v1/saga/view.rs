@@ -100,8 +100,8 @@ struct SagaStepView<'a> {
     /// Its state.
     #[schema(value_type = crate::enums::SagaStepStatus)]
     status: &'static str,
-    /// The response that has accepted or rejected its action. Null if there is none, or it is empty, longer
-    /// than 4 KiB, or hidden.
+    /// The response that has accepted or rejected its action. Null if there is none, or it is empty, not
+    /// kept, or hidden.
     #[schema(value_type = Value)]
     reply: Option<&'a RawValue>,
     /// Its wait, if it needs a signal.

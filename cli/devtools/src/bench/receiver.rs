@@ -168,8 +168,8 @@ async fn handle_request(
         return Ok(handle_transaction_call(request, &state.branches).await);
     }
     let delivery = request.method() == Method::POST;
-    let key = request.headers().get("idempotency-key").and_then(|value| value.to_str().ok());
-    let id = key.and_then(|key| uuid::Uuid::parse_str(key).ok());
+    let id = request.headers().get("webhook-id").and_then(|value| value.to_str().ok());
+    let id = id.and_then(|id| uuid::Uuid::parse_str(id).ok());
     if delivery {
         state.attempts.fetch_add(1, Ordering::Relaxed);
     }

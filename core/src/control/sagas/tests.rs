@@ -126,7 +126,13 @@ fn a_restore_withholds_what_a_saga_has_sent_before_it_but_not_its_retry() {
 fn the_action_of_an_aborted_saga_gets_no_further_attempt() {
     let machine = &mut upgraded();
     start_with_key(machine, 1, "open", 0);
-    let action = machine.state.sagas.get(id(1)).unwrap().message(machine.state.clock, RETENTION).unwrap();
+    let action = machine
+        .state
+        .sagas
+        .get(id(1))
+        .unwrap()
+        .message(machine.state.clock, RETENTION, Formats::NEWEST)
+        .unwrap();
     let claim =
         Claim { message: action.id, owner: NodeId(1), term: 1, attempt: 2, lease_end: Timestamp::MAX };
     let claimed = Claimed { retry_count: 1, ..Claimed::new(claim, action.to_message()) };

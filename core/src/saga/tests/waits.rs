@@ -27,7 +27,7 @@ fn end_content(mut saga: Saga) -> Value {
 
     let on_end = Template::new("shop".parse().unwrap(), "shop".parse().unwrap(), "ended", "7");
     Arc::make_mut(&mut saga.definition).on_end = Some(on_end);
-    serde_json::from_str(&saga.end_message(START, DAY).unwrap().content).unwrap()
+    serde_json::from_str(&saga.end_message(START, DAY, Formats::NEWEST).unwrap().content).unwrap()
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn a_step_that_waits_needs_both_its_action_and_its_signal_in_any_order() {
     report(&mut early, Delivered, START);
 
     for saga in [late, early] {
-        let message = saga.message(START, DAY).unwrap().to_message();
+        let message = saga.message(START, DAY, Formats::NEWEST).unwrap().to_message();
         assert_eq!(position(&saga), "running 1");
         assert_eq!(message.saga().unwrap().signals.as_deref(), Some(r#"{"s0":1.0}"#));
     }
@@ -52,12 +52,12 @@ fn a_step_that_waits_needs_both_its_action_and_its_signal_in_any_order() {
 #[test]
 fn a_step_without_an_action_waits_as_soon_as_it_is_reached_and_has_no_reply() {
     let mut saga = after("aac", &[]);
-    assert!(saga.is_waiting() && saga.message(START, DAY).is_none());
+    assert!(saga.is_waiting() && saga.message(START, DAY, Formats::NEWEST).is_none());
 
     saga.signal(value(1, "2"), START).unwrap();
     saga.signal(value(0, "1"), START).unwrap();
 
-    let message = saga.message(START, DAY).unwrap().to_message();
+    let message = saga.message(START, DAY, Formats::NEWEST).unwrap().to_message();
     let extras = message.saga().unwrap();
     assert_eq!((&*extras.replies, extras.signals.as_deref()), ("{}", Some(r#"{"s0":1,"s1":2}"#)));
 }
@@ -81,7 +81,7 @@ fn a_rejection_a_timeout_and_an_abort_each_compensate_the_waiting_step_too() {
         let mut saga = after("cwp", &[Delivered, Delivered]);
         end(&mut saga).unwrap();
         assert_eq!(position(&saga), "compensating 1");
-        assert!(saga.message(START, DAY).unwrap().to_message().saga().unwrap().waits);
+        assert!(saga.message(START, DAY, Formats::NEWEST).unwrap().to_message().saga().unwrap().waits);
 
         let end = end_content(saga);
         json!([end["cause"], end["failed_step"], end["rejection"], end["signals"]])

@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 
 use crate::worker::driver::{Ports, StepError, retry};
 
-/// Most messages in one write. Each can have about 150 KiB.
+/// Most messages in one write. Each can have about 500 KiB.
 const BATCH_SIZE: usize = 50;
 
 /// The sagas as they were when this leader had stored all their end messages.
@@ -72,7 +72,8 @@ impl<'a> EndAnnouncer<'a> {
 
     fn message(&self, saga: &Saga) -> Option<NewMessage> {
         let target = &saga.definition.on_end.as_ref()?.target;
-        saga.end_message(self.ports.clock.now(), self.ports.max_age(target))
+        let formats = self.ports.registry.borrow().formats;
+        saga.end_message(self.ports.clock.now(), self.ports.max_age(target), formats)
     }
 
     async fn store(&self, messages: &[NewMessage]) -> Result<(), StepError> {

@@ -114,8 +114,10 @@ impl MoveRunner {
     /// Returns the next instruction if that is known without a read.
     async fn send(&self, saga: &Saga) -> Result<Option<Instruction>, StoreError> {
         let ports = &self.ports;
-        let message =
-            saga.step().and_then(|step| saga.message(ports.clock.now(), ports.max_age(&step.target)));
+        let formats = ports.registry.borrow().formats;
+        let message = saga
+            .step()
+            .and_then(|step| saga.message(ports.clock.now(), ports.max_age(&step.target), formats));
         let message = message
             .ok_or_else(|| StoreError::Corrupt(format!("saga {} has a move without a step", saga.id)))?;
         hub_failpoint::hit("saga_moved");

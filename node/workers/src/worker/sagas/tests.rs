@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use hub_core::control::TransactionCommand;
 use hub_core::delivery::{Ack, DeadReason, SettleOutcome, Settlement};
-use hub_core::id::{MessageId, SagaId};
+use hub_core::id::{MessageId, SagaId, StepName};
 use hub_core::message::{self, Fingerprint, Template};
 use hub_core::port::{
     BacklogLimits, Claimed, Consistency, ConsumerQueue, MessageStore, RetentionCutoff, Take,
@@ -142,11 +142,9 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn a_later_step_gets_replies_of_up_to_4_kib() {
-    let longest = "1".repeat(4_096);
-    for (reply, expected) in
-        [("ok", r#""ok""#), ("", "null"), (&longest, &longest), (&"1".repeat(4_097), "null")]
-    {
+async fn a_later_step_gets_replies_of_up_to_64_kib() {
+    let longest = format!(r#""{}""#, "x".repeat(message::MAX_REPLY_BYTES - 2));
+    for (reply, expected) in [("ok", r#""ok""#), ("", "null"), (&longest, &longest)] {
         let fixture = Fixture::start(DAY).await;
         fixture.ack(&fixture.receive("do a").await, reply).await;
         assert_eq!(
@@ -154,6 +152,19 @@ async fn a_later_step_gets_replies_of_up_to_4_kib() {
             format!(r#"{{"a":{expected}}}"#)
         );
     }
+}
+
+#[tokio::test]
+async fn a_compensation_learns_that_the_reply_to_its_action_was_dropped() {
+    let fixture = Fixture::start(DAY).await;
+    let ack = Ack { reply_dropped: true, ..Ack::new(fixture.receive("do a").await.message.id) };
+    fixture.store().ack(vec![ack], fixture.deadline()).await.unwrap();
+    fixture.reject("do b").await;
+    fixture.process("undo b").await;
+
+    let compensation = fixture.receive("undo a").await.message;
+
+    assert_eq!(compensation.saga().unwrap().dropped_replies, ["a".parse::<StepName>().unwrap()]);
 }
 
 #[tokio::test]
