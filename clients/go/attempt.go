@@ -19,8 +19,8 @@ import (
 
 var errNoResponse = errors.New("no response")
 
-// attempt makes one request to one node, and returns the body of a success.
-func (c *Client) attempt(ctx context.Context, node string, call call, timeout time.Duration) ([]byte, *callFailure) {
+// attempt makes one request to one node.
+func (c *Client) attempt(ctx context.Context, node string, call call, timeout time.Duration) (*success, *callFailure) {
 	token, err := c.tokens.token(ctx, node)
 	if err != nil {
 		return nil, &callFailure{cause: err}
@@ -56,7 +56,7 @@ func (c *Client) attempt(ctx context.Context, node string, call call, timeout ti
 
 	isObject := json.Valid(body) && bytes.TrimSpace(body)[0] == '{'
 	if response.StatusCode == http.StatusNoContent || (response.StatusCode/100 == 2 && isObject) {
-		return body, nil
+		return &success{body, response.Header.Get("Idempotent-Replayed") == "true"}, nil
 	}
 	return nil, readFailure(node, response, body)
 }
@@ -99,6 +99,18 @@ func noResponse(node string, cause error) error {
 	return fmt.Errorf("%w from %s: %w (%s)", errNoResponse, node, cause, cure)
 }
 
+// A batchResult is a problem, or an accepted message, whose status is a word.
+type batchResult struct {
+	Problem
+	Status any `json:"status"`
+}
+
+func (r batchResult) problem() Problem {
+	status, _ := r.Status.(float64)
+	r.Problem.Status = int(status)
+	return r.Problem
+}
+
 func readFailure(node string, response *http.Response, body []byte) *callFailure {
 	status := response.StatusCode
 	var failed callFailure
@@ -108,8 +120,9 @@ func readFailure(node string, response *http.Response, body []byte) *callFailure
 
 	var problem struct {
 		Problem
-		Outcome      string `json:"outcome"`
-		RetryAfterMS *int   `json:"retry_after_ms"`
+		Outcome      string        `json:"outcome"`
+		RetryAfterMS *int          `json:"retry_after_ms"`
+		Results      []batchResult `json:"results"`
 	}
 	if json.Unmarshal(body, &problem) != nil || !strings.HasPrefix(problem.Code, "HUB-") {
 		failed.cause = fmt.Errorf("%s responded with %d, but not like a Message Hub", node, status)
@@ -120,6 +133,9 @@ func readFailure(node string, response *http.Response, body []byte) *callFailure
 	}
 
 	problem.Status, problem.Body = status, body
+	for _, result := range problem.Results {
+		problem.Problem.Results = append(problem.Problem.Results, result.problem())
+	}
 	failed.cause = &problem.Problem
 	failed.unknown = problem.Outcome == "unknown" || problem.Code == codeKeyInProgress ||
 		(status >= 500 && status != http.StatusServiceUnavailable)

@@ -38,17 +38,7 @@ func (c *Client) SendBatch(ctx context.Context, messages []BatchMessage, options
 	if err != nil {
 		return nil, notAccepted(err)
 	}
-
-	var batch struct{ Results []storedMessage }
-	if err := c.write(ctx, call, &batch, func() bool { return len(batch.Results) == len(messages) }); err != nil {
-		return nil, err
-	}
-
-	ids := make([]string, len(messages))
-	for i, stored := range batch.Results {
-		ids[i] = stored.ID
-	}
-	return ids, nil
+	return c.submit(ctx, call, len(messages))
 }
 
 func (m BatchMessage) body(ctx context.Context) (fields, error) {

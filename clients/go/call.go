@@ -46,6 +46,8 @@ type call struct {
 	key    string
 	header http.Header
 
+	hasOwnKey bool // the caller has passed the key
+
 	wait    time.Duration // for how long a node may wait before it responds
 	timeout time.Duration // for all attempts; by default, the client's timeout and wait
 }
@@ -80,7 +82,7 @@ func (c *call) takeKey(options []Option) error {
 	}
 
 	err := set.check()
-	c.key = set.takeKey()
+	c.key, c.hasOwnKey = set.takeKey()
 	return err
 }
 

@@ -49,6 +49,13 @@ func (r *Receiver) call(ctx context.Context, handler handler, message rawMessage
 			return nil, err
 		}
 	}
+
+	// Only now, and not for HandleOnce, because an action that is compensated since must be refused.
+	if message.IdempotencyKey != "" && !handler.isOnce {
+		if reply, isHandled := r.inbox.recall(message.IdempotencyKey); isHandled {
+			return reply, nil
+		}
+	}
 	return handler.call(ctx, message)
 }
 

@@ -13,6 +13,7 @@ const (
 	codeMessageConflict = "HUB-1203"
 	codeKeyInProgress   = "HUB-1205"
 	codeBatchRefused    = "HUB-1209"
+	codeBatchIncomplete = "HUB-1215"
 	codeRolledBack      = "HUB-1612"
 	codeNoSaga          = "HUB-1701"
 )
@@ -46,6 +47,7 @@ type Problem struct {
 	MessageStatus string `json:"message_status"`
 
 	// Results has the problem of each message of a refused batch. A message without a fault has HUB-1209.
+	// After HUB-1215, one without a code was accepted, and the error does not match [ErrNotAccepted].
 	Results []Problem `json:"results"`
 
 	// Body is the whole response, with fields such as the votes of a transaction.
@@ -67,7 +69,7 @@ func (p *Problem) Error() string {
 	}
 
 	for i, result := range p.Results {
-		if result.Code != codeBatchRefused {
+		if result.Code != "" && result.Code != codeBatchRefused {
 			text += fmt.Sprintf("; message %d: %s", i, result.Error())
 		}
 	}
@@ -76,6 +78,11 @@ func (p *Problem) Error() string {
 		text += " (" + p.Cure + ")"
 	}
 	return text
+}
+
+// isPartlyAccepted reports whether the hub has refused some messages of a batch, and stored the others.
+func (p Problem) isPartlyAccepted() bool {
+	return p.Code == codeBatchIncomplete && slices.ContainsFunc(p.Results, func(one Problem) bool { return one.Code == "" })
 }
 
 // problemIn returns the zero value unless the hub itself, and not a proxy, has responded.

@@ -20,28 +20,39 @@ const (
 
 // do runs a call, and decodes its response into result unless that is nil.
 func (c *Client) do(ctx context.Context, call call, result any) error {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(call.timeout, c.timeout+call.wait))
-	defer cancel()
-
-	body, failed := c.tryNodes(ctx, call)
-	if failed != nil {
-		if dev, ok := c.tokens.(*devDiscovery); ok {
-			failed.cause = dev.explain(failed.cause)
-		}
-		return callError(ctx, call, failed)
+	response, err := c.exchange(ctx, call)
+	if err != nil || result == nil || len(response.body) == 0 {
+		return err
 	}
 
-	if result == nil || len(body) == 0 {
-		return nil
-	}
-	if err := decodeJSON(body, result); err != nil {
+	if err := decodeJSON(response.body, result); err != nil {
 		return fmt.Errorf("the call succeeded, but its response does not fit %T: %w", result, err)
 	}
 	return nil
 }
 
+// A success is the response that ends a call.
+type success struct {
+	body     []byte
+	isRepeat bool // an earlier request with the same key had made the result
+}
+
+func (c *Client) exchange(ctx context.Context, call call) (*success, error) {
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(call.timeout, c.timeout+call.wait))
+	defer cancel()
+
+	response, failed := c.tryNodes(ctx, call)
+	if failed != nil {
+		if dev, ok := c.tokens.(*devDiscovery); ok {
+			failed.cause = dev.explain(failed.cause)
+		}
+		return nil, callError(ctx, call, failed)
+	}
+	return response, nil
+}
+
 // tryNodes asks the nodes in turn, with a pause after each round. Its failure is the sum of all attempts.
-func (c *Client) tryNodes(ctx context.Context, call call) ([]byte, *callFailure) {
+func (c *Client) tryNodes(ctx context.Context, call call) (*success, *callFailure) {
 	// A node that hangs must leave time for the others.
 	share := min(timeLeft(ctx), c.timeout) / time.Duration(len(c.nodes))
 	timeout := call.wait + max(share, minAttemptTime)
@@ -51,9 +62,9 @@ func (c *Client) tryNodes(ctx context.Context, call call) ([]byte, *callFailure)
 	var sum callFailure
 
 	for attempts := 1; ctx.Err() == nil; attempts++ {
-		body, failed := c.attempt(ctx, c.nodes[node], call, timeout)
+		response, failed := c.attempt(ctx, c.nodes[node], call, timeout)
 		if failed == nil {
-			return body, nil
+			return response, nil
 		}
 
 		sum.add(failed)
@@ -93,7 +104,7 @@ type callFailure struct {
 
 func (f *callFailure) add(next *callFailure) {
 	// A refusal says nothing about an earlier attempt: the token may have expired in between.
-	f.unknown = f.unknown || next.unknown
+	f.unknown = f.unknown || next.unknown || problemIn(next.cause).isPartlyAccepted()
 	f.retryAfter = max(f.retryAfter, next.retryAfter)
 
 	// What one node has said tells more than the silence of another.
@@ -108,6 +119,9 @@ func callError(ctx context.Context, call call, failed *callFailure) error {
 		cause = fmt.Errorf("%w: %w", ended, cause)
 	}
 
+	if problemIn(cause).isPartlyAccepted() {
+		return cause
+	}
 	// A rollback is final for its key, whatever became of earlier attempts.
 	if failed.unknown && call.method != http.MethodGet && problemIn(cause).Code != codeRolledBack {
 		return &UnknownOutcomeError{IdempotencyKey: call.key, Err: cause}

@@ -1,6 +1,9 @@
 package messagehub
 
-import "sync"
+import (
+	"encoding/json"
+	"sync"
+)
 
 const (
 	inboxCapacity = 10_000
@@ -11,7 +14,7 @@ const (
 type inbox struct {
 	mu        sync.Mutex
 	outcomes  map[string]outcome
-	handled   []string // ids, oldest first
+	handled   []string // ids and idempotency keys, oldest first
 	withReply []string // those of them whose reply is kept
 	bytes     int
 }
@@ -41,7 +44,32 @@ func (i *inbox) end(id string, result outcome) {
 		delete(i.outcomes, id)
 		return
 	}
+	i.add(id, result)
+}
 
+// remember keeps the first success under the idempotency key of its message.
+func (i *inbox) remember(key string, result outcome) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+
+	if _, isKnown := i.outcomes[key]; !isKnown && result.failure == nil {
+		i.add(key, result)
+	}
+}
+
+// recall returns the JSON that a record would have of the reply.
+func (i *inbox) recall(key string) (reply json.RawMessage, isHandled bool) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+
+	earlier, isKnown := i.outcomes[key]
+	if earlier.replyDropped {
+		return json.RawMessage(droppedReply), true
+	}
+	return earlier.reply, isKnown && earlier.failure == nil
+}
+
+func (i *inbox) add(id string, result outcome) {
 	i.outcomes[id] = result
 	i.handled = append(i.handled, id)
 	if result.reply != nil {

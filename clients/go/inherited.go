@@ -12,7 +12,7 @@ type inherited struct {
 	traceparent   string
 	tracestate    string
 	correlationID string
-	tenant        string // in the body, but the hub ignores it when it compares a repeat
+	tenant        string // in the body
 }
 
 type inheritedKey struct{}

@@ -1,6 +1,7 @@
 package messagehub
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"time"
@@ -24,6 +25,11 @@ type Envelope struct {
 	Metadata  map[string]any `json:"metadata"`
 	CreatedAt time.Time      `json:"created_at"`
 	Attempt   int            `json:"attempt"` // from 1
+	Snoozes   int            `json:"snoozes"`
+
+	// IdempotencyKey is set for a saga's steps and its end message. It stays the same even if a restored hub
+	// sends them under another ID.
+	IdempotencyKey string `json:"idempotency_key"`
 
 	// These are empty unless they apply.
 	OrderingKey   string       `json:"ordering_key"`
@@ -47,6 +53,9 @@ type SagaStep struct {
 	Replies map[string]json.RawMessage `json:"replies"`           // of the actions, by step
 	Signals map[string]json.RawMessage `json:"signals,omitempty"` // their values, by step
 	Waits   bool                       `json:"waits,omitempty"`   // whether this step waits for a signal
+
+	// DroppedReplies names the steps whose reply the saga has not kept. Their entry in Replies is not JSON.
+	DroppedReplies []string `json:"dropped_replies,omitempty"`
 }
 
 const (
@@ -64,6 +73,11 @@ func (s *SagaStep) isActionDone() bool {
 type ScheduleRun struct {
 	Name        string    `json:"name"`
 	ScheduledAt time.Time `json:"scheduled_at"`
+}
+
+// deliveredKey is the same for all repeats of the message.
+func (e Envelope) deliveredKey() string {
+	return cmp.Or(e.IdempotencyKey, e.ID)
 }
 
 // passOn returns a context whose sends inherit from the message.

@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"encoding/json"
 	"fmt"
+	"slices"
 )
 
 // The reply of a record while its handler runs. It is committed only if the handler commits by itself.
@@ -80,21 +81,26 @@ func once[Content, Reply any](
 	}
 }
 
-// runUnlessHandled returns the reply that the message's record has, or gets.
+// runUnlessHandled returns the reply that the message's record has, or gets. The end message of a saga has
+// two rows: one for its id, and one for its key.
 func runUnlessHandled(ctx context.Context, tx *sql.Tx, message rawMessage, run txHandler) ([]byte, error) {
-	// A concurrent repeat waits here until the first transaction has ended. Only a new row has no reply.
-	var recorded sql.NullString
-	err := tx.QueryRowContext(ctx, `INSERT INTO hub_inbox (message_id) VALUES ($1)
-		ON CONFLICT (message_id) DO UPDATE SET reply = coalesce(hub_inbox.reply, '') RETURNING reply`,
-		message.ID).Scan(&recorded)
+	var newRows []string
+	for _, name := range slices.Compact([]string{message.ID, message.deliveredKey()}) {
+		// A concurrent repeat waits here until the first transaction has ended. Only a new row has no reply.
+		var recorded sql.NullString
+		err := tx.QueryRowContext(ctx, `INSERT INTO hub_inbox (message_id) VALUES ($1)
+			ON CONFLICT (message_id) DO UPDATE SET reply = coalesce(hub_inbox.reply, '') RETURNING reply`,
+			name).Scan(&recorded)
 
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("cannot record the message in hub_inbox: %w", err)
-	case recorded.Valid && recorded.String == unfinished:
-		return nil, Reject(committedEarly("hub_inbox"))
-	case recorded.Valid:
-		return []byte(recorded.String), nil
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("cannot record the message in hub_inbox: %w", err)
+		case recorded.Valid && recorded.String == unfinished:
+			return nil, Reject(committedEarly("hub_inbox"))
+		case recorded.Valid:
+			return []byte(recorded.String), recordReply(ctx, tx, newRows, recorded.String)
+		}
+		newRows = append(newRows, name)
 	}
 
 	result, failed, err := runInSavepoint(ctx, tx, message, run)
@@ -103,11 +109,16 @@ func runUnlessHandled(ctx context.Context, tx *sql.Tx, message rawMessage, run t
 	}
 
 	reply := encodeReply(ctx, message.Envelope, result, maxReplyBytes)
-	_, err = tx.ExecContext(ctx, "UPDATE hub_inbox SET reply = $1 WHERE message_id = $2", string(reply), message.ID)
-	if err != nil {
-		return nil, fmt.Errorf("cannot record the reply in hub_inbox: %w", err)
+	return reply, recordReply(ctx, tx, newRows, string(reply))
+}
+
+func recordReply(ctx context.Context, tx *sql.Tx, rows []string, reply string) error {
+	for _, name := range rows {
+		if _, err := tx.ExecContext(ctx, "UPDATE hub_inbox SET reply = $1 WHERE message_id = $2", reply, name); err != nil {
+			return fmt.Errorf("cannot record the reply in hub_inbox: %w", err)
+		}
 	}
-	return reply, nil
+	return nil
 }
 
 // runInSavepoint returns the handler's error as failed, if the transaction can go on without its work.

@@ -12,7 +12,10 @@ type Option struct {
 	value any
 }
 
-// WithIdempotencyKey replaces the random key of a call. Use it if your process may repeat the call after a crash.
+// WithIdempotencyKey sets the key of a call. Use it if your process may repeat the call after a crash.
+//
+// The default is a random key. With the context of a running handler, [Client.Send], [Client.Publish],
+// [Client.SendBatch] and [Client.StartSaga] derive one, so that its retry does not double an equal call.
 func WithIdempotencyKey(key string) Option { return Option{"idempotency_key", key} }
 
 // WithOrderingKey delivers the messages with the same target and key one at a time, in order.
@@ -26,6 +29,11 @@ func WithTenant(tenant string) Option {
 	}
 	return Option{"tenant", tenant}
 }
+
+// NoTenant keeps a handler's send from inheriting the tenant of the handled message.
+func NoTenant() Option { return Option{"tenant", noTenant{}} }
+
+type noTenant struct{}
 
 // WithMetadata sets the message's metadata, such as its "correlation_id".
 func WithMetadata(metadata map[string]any) Option { return Option{"metadata", metadata} }
@@ -75,8 +83,11 @@ func newMessage(ctx context.Context, kind, recipient, messageType string, conten
 }
 
 func (f fields) inheritTenant(ctx context.Context) {
-	if f["tenant"] == nil {
+	switch f["tenant"] {
+	case nil:
 		f.setUnlessEmpty("tenant", inheritedFrom(ctx).tenant)
+	case noTenant{}:
+		delete(f, "tenant")
 	}
 }
 
@@ -97,12 +108,12 @@ func (f fields) hasOnly(allowed ...string) bool {
 }
 
 // takeKey removes the caller's idempotency key, which a call has in a header, or makes a new one.
-func (f fields) takeKey() string {
+func (f fields) takeKey() (key string, isOwn bool) {
 	key, ok := f["idempotency_key"].(string)
 	if !ok {
-		return newKey()
+		return newKey(), false
 	}
 
 	delete(f, "idempotency_key")
-	return key
+	return key, true
 }

@@ -12,8 +12,7 @@ import (
 )
 
 const (
-	maxReplyBytes     = 64 << 10
-	maxSagaReplyBytes = 4096
+	maxReplyBytes = 64 << 10
 
 	noReply = "null"
 	// What hub_inbox has for a reply that the hub cannot take. All SDKs read it.
@@ -30,11 +29,6 @@ type outcome struct {
 // succeeded takes the reply of a handler, or the JSON that a record has of it.
 func succeeded(ctx context.Context, message Envelope, reply any) outcome {
 	encoded := encodeReply(ctx, message, reply, maxReplyBytes)
-
-	if message.Saga != nil && message.Saga.Phase == phaseAction && len(encoded) > maxSagaReplyBytes {
-		slog.WarnContext(ctx, "the reply is over the 4 KiB that a saga keeps: later steps and the end message get null",
-			"message_id", message.ID)
-	}
 
 	switch string(encoded) {
 	case noReply:
@@ -59,24 +53,24 @@ func encodeReply(ctx context.Context, message Envelope, reply any, maxBytes int)
 	}
 
 	slog.WarnContext(ctx, "the message is done, but its reply is dropped", "message_id", message.ID, "error", err)
-	if message.Saga != nil {
-		// A saga goes on without the reply.
-		return []byte(noReply)
-	}
 	return []byte(droppedReply)
 }
 
 // checkDone refuses an iterator or a channel as a reply, because its work may never run. An error in
 // the place of the reply counts as that error.
 func checkDone(reply any) error {
-	value := reflect.ValueOf(reply)
-	if err, ok := reply.(error); ok && !(value.Kind() == reflect.Pointer && value.IsNil()) {
+	if err, ok := reply.(error); ok && !isNilPointer(reply) {
 		return err
 	}
-	if kind := value.Kind(); kind == reflect.Func || kind == reflect.Chan {
+	if kind := reflect.ValueOf(reply).Kind(); kind == reflect.Func || kind == reflect.Chan {
 		return fmt.Errorf("the reply is a %T: return its values", reply)
 	}
 	return nil
+}
+
+func isNilPointer(value any) bool {
+	reflected := reflect.ValueOf(value)
+	return reflected.Kind() == reflect.Pointer && reflected.IsNil()
 }
 
 func failedWith(ctx context.Context, message Envelope, err error, line string) outcome {

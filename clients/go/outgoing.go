@@ -65,7 +65,7 @@ func (o Outbox) addMessage(ctx context.Context, message fields) error {
 
 // StartSaga adds the start of a saga. That has no id before the commit, so give it a Key and an OnEnd.
 //
-// The options that apply are [WithIdempotencyKey] and [WithTenant].
+// The options that apply are [WithIdempotencyKey], [WithTenant] and [NoTenant].
 func (o Outbox) StartSaga(ctx context.Context, saga Saga, options ...Option) error {
 	body, key, err := saga.body(ctx, options)
 	if err != nil {

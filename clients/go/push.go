@@ -58,6 +58,10 @@ func (r *Receiver) readPush(header http.Header, reader io.Reader) (rawMessage, e
 		}
 		message.Content = body
 		message.Envelope, err = event.envelope()
+		// A service can ask for it in quotes.
+		if key := strings.Trim(header.Get("Idempotency-Key"), `"`); key != id {
+			message.IdempotencyKey = key
+		}
 	} else {
 		err = decodeJSON(body, &message)
 		// Content cannot pass for an envelope: its sender did not know the id.
@@ -66,6 +70,9 @@ func (r *Receiver) readPush(header http.Header, reader io.Reader) (rawMessage, e
 		}
 	}
 
+	if snoozes := header.Get("Hub-Snoozes"); snoozes != "" && err == nil {
+		message.Snoozes, err = strconv.Atoi(snoozes)
+	}
 	message.Traceparent = cmp.Or(message.Traceparent, header.Get("Traceparent"))
 	message.Tracestate = cmp.Or(message.Tracestate, header.Get("Tracestate"))
 	return message, err

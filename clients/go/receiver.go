@@ -107,6 +107,7 @@ func typed[Content, Reply any](handle func(context.Context, Message[Content]) (R
 			return nil, &UnreadableError{Reason: describeMismatch(err)}
 		}
 
+		message.markDroppedReplies()
 		reply, err := handle(ctx, message)
 		if err != nil {
 			return nil, err

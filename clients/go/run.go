@@ -27,7 +27,8 @@ func (r *Receiver) run(ctx context.Context, message rawMessage, held *lease) (ou
 		return earlier, returned
 	}
 
-	ctx, cancel := r.handlerContext(message.passOn(ctx))
+	ctx, keys := withSendKeys(message.passOn(ctx), message.Envelope)
+	ctx, cancel := r.handlerContext(ctx)
 	defer cancel()
 
 	handlerCtx := ctx
@@ -38,6 +39,7 @@ func (r *Receiver) run(ctx context.Context, message rawMessage, held *lease) (ou
 	var handled outcome
 	go func() {
 		defer close(returned)
+		defer keys.hasEnded.Store(true)
 		r.guard(handlerCtx, message, held, &handled)
 	}()
 
@@ -55,6 +57,9 @@ func (r *Receiver) run(ctx context.Context, message rawMessage, held *lease) (ou
 	}
 
 	r.inbox.end(message.ID, result)
+	if message.IdempotencyKey != "" {
+		r.inbox.remember(message.IdempotencyKey, result)
+	}
 	return result, returned
 }
 

@@ -51,7 +51,12 @@ type Step struct {
 	Wait time.Duration
 
 	// Pivot marks the first step that cannot be undone. It and later steps have no compensation and no wait.
+	// By default, it is the one action after the last compensation or wait. If there are several, mark one,
+	// or set NotPivot for all of them.
 	Pivot bool
+
+	// NotPivot says that the earlier steps may be compensated although this action may have happened.
+	NotPivot bool
 }
 
 // A StepMessage is an action or a compensation.
@@ -68,6 +73,9 @@ type SagaEnd[Context any] struct {
 	Context Context                    `json:"context"`
 	Replies map[string]json.RawMessage `json:"replies"` // of the actions that succeeded, by step
 	Signals map[string]json.RawMessage `json:"signals"` // their values, by step
+
+	// DroppedReplies names the steps whose reply the saga has not kept. Their entry in Replies is not JSON.
+	DroppedReplies []string `json:"dropped_replies,omitempty"`
 
 	// These say why a saga was compensated.
 	Cause      string          `json:"cause"` // "rejected", "failed", "timeout" or "aborted"
@@ -95,7 +103,7 @@ type SagaRef struct {
 func (s Saga) body(ctx context.Context, options []Option) (body fields, idempotencyKey string, err error) {
 	body = fieldsOf(options)
 	if !body.hasOnly("idempotency_key", "tenant") {
-		return nil, "", errors.New("the only options of a saga are WithIdempotencyKey and WithTenant")
+		return nil, "", errors.New("the only options of a saga are WithIdempotencyKey, WithTenant and NoTenant")
 	}
 
 	body.inheritTenant(ctx)
@@ -145,7 +153,30 @@ func stepsBody(steps []Step) ([]fields, error) {
 		}
 		bodies[i] = body
 	}
-	return bodies, nil
+	return bodies, checkPivot(steps)
+}
+
+// checkPivot refuses a saga for which the hub would have to guess.
+func checkPivot(steps []Step) error {
+	var hasCompensation bool
+	var last []Step // the actions after the last compensation or wait
+	for _, step := range steps {
+		switch {
+		case step.Pivot:
+			return nil
+		case step.Compensation != nil || step.Wait != 0:
+			hasCompensation = hasCompensation || step.Compensation != nil
+			last = nil
+		default:
+			last = append(last, step)
+		}
+	}
+
+	if hasCompensation && len(last) > 1 && slices.ContainsFunc(last, func(step Step) bool { return !step.NotPivot }) {
+		return fmt.Errorf("the pivot is ambiguous among the steps from %q on: "+
+			"set Pivot for the first that cannot be undone, or NotPivot for all of them", last[0].Name)
+	}
+	return nil
 }
 
 func (s Step) check(earlier []Step) error {
@@ -164,6 +195,8 @@ func (s Step) check(earlier []Step) error {
 		return belowASecond("its Wait", s.Wait)
 	case s.Wait > maxStepWait:
 		return errors.New("its Wait must be from a second to 90 days")
+	case s.Pivot && s.NotPivot:
+		return errors.New("it has both Pivot and NotPivot")
 	case isAfterPivot && s.Pivot:
 		return errors.New("a saga has at most one pivot")
 	case (isAfterPivot || s.Pivot) && (s.Compensation != nil || s.Wait != 0):
@@ -179,8 +212,8 @@ func belowASecond(name string, duration time.Duration) error {
 func (s Step) body() (fields, error) {
 	body := fields{"name": s.Name}
 	body.setUnlessEmpty("target_service", s.Target)
-	if s.Pivot {
-		body["pivot"] = true
+	if s.Pivot || s.NotPivot {
+		body["pivot"] = s.Pivot
 	}
 	if s.Wait != 0 {
 		body["wait"] = fields{"timeout_seconds": seconds(s.Wait)}

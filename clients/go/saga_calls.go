@@ -33,7 +33,7 @@ type StepState struct {
 // StartSaga returns the id of a saga, once the hub has stored it. The hub runs it from there. If its key is
 // taken, the error wraps a [*Problem] with the code HUB-1704.
 //
-// The options that apply are [WithIdempotencyKey] and [WithTenant].
+// The options that apply are [WithIdempotencyKey], [WithTenant] and [NoTenant].
 func (c *Client) StartSaga(ctx context.Context, saga Saga, options ...Option) (string, error) {
 	body, key, err := saga.body(ctx, options)
 	if err != nil {
@@ -42,8 +42,19 @@ func (c *Client) StartSaga(ctx context.Context, saga Saga, options ...Option) (s
 	body["sender_service"] = c.service
 	body.setUnlessEmpty("key", saga.Key)
 
-	state, err := c.postSaga(ctx, "/sagas", body, []Option{WithIdempotencyKey(cmp.Or(key, newKey()))})
-	return state.ID, err
+	call, err := newCall(http.MethodPost, sagasPath, body)
+	if err != nil {
+		return "", notAccepted(err)
+	}
+	if key != "" {
+		call.key, call.hasOwnKey = key, true
+	}
+
+	ids, err := c.submit(ctx, call, 1)
+	if err != nil {
+		return "", err
+	}
+	return ids[0], nil
 }
 
 // SignalSaga ends the wait of a step. Later steps, compensations and the end message get the value, which is
@@ -98,7 +109,7 @@ func (c *Client) postSaga(ctx context.Context, path string, body fields, options
 	}
 
 	var state SagaState
-	if err := c.write(ctx, call, &state, func() bool { return state.ID != "" }); err != nil {
+	if _, err := c.write(ctx, call, &state, func() bool { return state.ID != "" }); err != nil {
 		return SagaState{}, err
 	}
 	return state, nil

@@ -30,6 +30,7 @@ func TestASagaThatNoHubAcceptsIsRefusedBeforeTheCommit(t *testing.T) {
 		"needs a Target":         {Steps: with(pay, func(s *Step) { s.Target = "" })},
 		"90 days":                {Steps: with(pay, func(s *Step) { s.Wait = maxStepWait + time.Second })},
 		"at most one pivot":      {Steps: append(with(pay, func(s *Step) { s.Pivot = true }), pivot)},
+		"Pivot and NotPivot":     {Steps: with(pivot, func(s *Step) { s.NotPivot = true })},
 		"have no Compensation":   {Steps: with(pivot, func(s *Step) { s.Compensation = message })},
 		"and no Wait":            {Steps: []Step{pivot, {Name: "approve", Wait: time.Hour}}},
 		"message_type must be":   {Steps: with(pay, func(s *Step) { s.Action = &StepMessage{} })},
@@ -44,6 +45,34 @@ func TestASagaThatNoHubAcceptsIsRefusedBeforeTheCommit(t *testing.T) {
 	}
 
 	wantText(t, noDatabase.StartSaga(t.Context(), Saga{Steps: []Step{pay}}, WithPriority(1)), "the only options")
+}
+
+func TestSeveralActionsAfterTheLastCompensationOrWaitMustSayWhichIsThePivot(t *testing.T) {
+	message := &StepMessage{Type: "t"}
+	kinds := map[rune]Step{
+		'a': {}, 'c': {Compensation: message}, 'w': {Wait: time.Hour}, 'p': {Pivot: true}, 'n': {NotPivot: true},
+	}
+
+	for shape, isAmbiguous := range map[string]bool{
+		"caa": true, "cna": true, "cwaa": true, "waa": false, "ca": false, "cawa": false, "capa": false, "cnn": false,
+	} {
+		var steps []Step
+		for i, kind := range shape {
+			step := kinds[kind]
+			step.Name, step.Target, step.Action = fmt.Sprint(i), "shop", message
+			steps = append(steps, step)
+		}
+
+		bodies, err := stepsBody(steps)
+		if isAmbiguous {
+			wantText(t, err, "the pivot is ambiguous")
+			continue
+		}
+		wantError(t, err, nil)
+		for i, kind := range shape {
+			wantEqual(t, shape, bodies[i]["pivot"], map[rune]any{'p': true, 'n': false}[kind])
+		}
+	}
 }
 
 func TestASignalOrAbortThatCannotWorkIsRefusedBeforeTheCommit(t *testing.T) {

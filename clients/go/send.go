@@ -25,8 +25,11 @@ func (c *Client) send(ctx context.Context, message fields) (string, error) {
 		return "", notAccepted(err)
 	}
 
-	stored, err := c.store(ctx, call)
-	return stored.ID, err
+	ids, err := c.submit(ctx, call, 1)
+	if err != nil {
+		return "", err
+	}
+	return ids[0], nil
 }
 
 func (c *Client) newSend(message fields) (call, error) {
@@ -34,14 +37,14 @@ func (c *Client) newSend(message fields) (call, error) {
 		return call{}, err
 	}
 
-	key := message.takeKey()
+	key, isOwn := message.takeKey()
 	message["sender_service"] = c.service
 
 	body, err := encodeJSON(message)
-	return call{method: http.MethodPost, path: "/messages", body: body, key: key}, err
+	return call{method: http.MethodPost, path: "/messages", body: body, key: key, hasOwnKey: isOwn}, err
 }
 
-// storedMessage is the response to a send.
+// storedMessage is the response to a request.
 type storedMessage struct {
 	ID           string `json:"id"`
 	Status       string `json:"status"`
@@ -57,7 +60,7 @@ type storedMessage struct {
 
 func (c *Client) store(ctx context.Context, send call) (storedMessage, error) {
 	var stored storedMessage
-	if err := c.write(ctx, send, &stored, func() bool { return stored.ID != "" }); err != nil {
+	if _, err := c.write(ctx, send, &stored, func() bool { return stored.ID != "" }); err != nil {
 		return storedMessage{}, err
 	}
 	return stored, nil
@@ -65,15 +68,15 @@ func (c *Client) store(ctx context.Context, send call) (storedMessage, error) {
 
 // write takes a success for an unknown outcome unless it is the hub's, as hasID tells from the decoded
 // result.
-func (c *Client) write(ctx context.Context, call call, result any, hasID func() bool) error {
-	var response json.RawMessage
-	if err := c.do(ctx, call, &response); err != nil {
-		return err
+func (c *Client) write(ctx context.Context, call call, result any, hasID func() bool) (isRepeat bool, err error) {
+	response, err := c.exchange(ctx, call)
+	if err != nil {
+		return false, err
 	}
 
-	if json.Unmarshal(response, result) != nil || !hasID() {
+	if json.Unmarshal(response.body, result) != nil || !hasID() {
 		cause := errors.New("the response has no id: check that MESSAGE_HUB_URL names the hub")
-		return &UnknownOutcomeError{IdempotencyKey: call.key, Err: cause}
+		return false, &UnknownOutcomeError{IdempotencyKey: call.key, Err: cause}
 	}
-	return nil
+	return response.isRepeat, nil
 }

@@ -152,8 +152,7 @@ func (r stepRecord) runCompensation(ctx context.Context, message rawMessage, run
 		return err
 	}
 	if reply != "" {
-		// The hub lacks this reply if the action's response was lost.
-		step.Replies = withEntry(step.Replies, step.Step, reply)
+		step.setOwnReply(reply)
 	}
 	message.Saga = step
 

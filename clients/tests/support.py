@@ -10,13 +10,14 @@ import threading
 import time
 import uuid
 from contextlib import contextmanager, suppress
-from datetime import datetime
+from datetime import datetime, timezone
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import httpx
 import psycopg
+from standardwebhooks import Webhook
 
 ROOT = Path(__file__).parents[2]
 # .ci/clients has installed the built packages here.
@@ -159,6 +160,32 @@ def record_delivery(server, message_type, content, body="envelope", **options):
         hub.subscribe(topic)
         hub.publish(topic, message_type, content, **options)
         return until(lambda: calls)[0]
+
+
+def signed(message_id, body):
+    now = datetime.now(timezone.utc)
+    return {
+        "webhook-id": message_id,
+        "webhook-timestamp": str(int(now.timestamp())),
+        "webhook-signature": Webhook(SECRET).sign(message_id, now, body),
+    }
+
+
+def push(process, message_type, content, **fields):
+    """Delivers a message to the program `service`, in place of the hub."""
+    envelope = {
+        "id": str(uuid.uuid4()),
+        "message_type": message_type,
+        "content": content,
+        "sender_service": "tester",
+        "target_service": process.name,
+        "metadata": {},
+        "created_at": datetime.now(timezone.utc).isoformat(),
+        "attempt": 1,
+        **fields,
+    }
+    body = json.dumps(envelope)
+    return http.post(f"{process.url}/messages", headers=signed(envelope["id"], body), content=body)
 
 
 def assert_sees_its_schedule(hub, target):

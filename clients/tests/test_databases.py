@@ -4,15 +4,13 @@ import json
 import signal
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timezone
 from functools import partial
 
 import psycopg
 import pytest
-from standardwebhooks import Webhook
 
 from message_hub import ReplyError, RolledBackError
-from support import SECRET, effects, http, pull_service, record_delivery, service, unique_name, until
+from support import SECRET, effects, http, pull_service, record_delivery, service, signed, unique_name, until
 
 VARIANTS = ["python:asgi", "node:express"]
 # Go has no participants and no held messages. Its `Prune` always asks the hub, and has tests of its own.
@@ -22,15 +20,6 @@ also_in_go = pytest.mark.parametrize("start", [*VARIANTS, "go:push"], indirect=T
 @pytest.fixture(params=VARIANTS)
 def start(request, server, database, tmp_path):
     return partial(service, server, request.param, tmp_path, **database[1])
-
-
-def signed(message_id, body):
-    now = datetime.now(timezone.utc)
-    return {
-        "webhook-id": message_id,
-        "webhook-timestamp": str(int(now.timestamp())),
-        "webhook-signature": Webhook(SECRET).sign(message_id, now, body),
-    }
 
 
 def test_a_participant_passes_the_check_and_runs_each_step_once(server, start, db):

@@ -122,7 +122,7 @@ def test_a_step_without_a_handler_is_not_a_rejection(hub, target):
 def test_a_handler_sees_its_saga_step_and_the_earlier_replies(hub, target):
     steps = [
         {"name": name, "target_service": target, "action": {"message_type": name, "content": 7}}
-        for name in ("echo", "large", "describe", "reject")
+        for name in ("echo", "ignore", "describe", "reject")
     ]
     saga = hub.wait_for_saga(hub.start_saga(steps), timeout=120)
     assert (saga["status"], saga["cause"]) == ("compensated", "rejected")
@@ -130,12 +130,28 @@ def test_a_handler_sees_its_saga_step_and_the_earlier_replies(hub, target):
         "id": saga["id"],
         "step": "describe",
         "phase": "action",
-        "replies": {"echo": 7, "large": None},
+        "replies": {"echo": 7, "ignore": None},
     }
     seen = saga["steps"][2]["reply"]["saga"]
-    # Go leaves out both fields if they are empty.
+    # Some SDKs leave out these fields if they are empty.
+    assert seen.pop("dropped_replies", []) == []
     assert (seen.pop("signals", {}), seen.pop("waits", False)) == ({}, False)
     assert seen == expected
+
+
+@pytest.mark.parametrize("message_type", ["large", "not-json"])
+def test_a_step_reads_a_long_reply_and_fails_to_read_one_that_was_not_kept(hub, target, message_type):
+    def step(name, message_type, content):
+        action = {"message_type": message_type, "content": content, "max_retries": 0}
+        return {"name": name, "target_service": target, "action": action}
+
+    long = "x" * 5000
+    steps = [step("kept", "echo", long), step("dropped", message_type, None)]
+    steps += [step(f"read-{name}", "read-reply", name) for name in ("kept", "dropped")]
+    saga = hub.wait_for_saga(hub.start_saga(steps), timeout=120)
+
+    assert saga["steps"][2]["reply"] == long
+    assert (saga["status"], saga["cause"]) == ("compensated", "failed")
 
 
 def test_a_handler_sees_the_run_of_its_schedule(hub, target):

@@ -77,13 +77,16 @@ def test_a_consumer_prunes_the_database_of_its_handlers(server, hub, orm):
     worker = pull_service(server)
     recent = hub.send(worker.service, "job", None, delay_seconds=600)
     orm.deliver(lambda *_: None, id=recent)
+    # The hub does not know the newest row, which has the key of an end message.
+    end_key = str(uuid.uuid4())
+    insert_old(orm, "hub_inbox", message_id=end_key, updated_at="2999-01-01")
     for _ in range(5):
         insert_old(orm, "hub_inbox", message_id=str(uuid.uuid4()))
 
     receiver = Receiver(hub=worker)
     receiver.on("job")(orm.database.once(orm.adapt(print)))
     with running(consume, receiver):
-        until(lambda: inbox(orm) == {recent}, timeout=30)
+        until(lambda: inbox(orm) == {recent, end_key}, timeout=30)
 
 
 @on_both

@@ -14,6 +14,8 @@ from support import pull_service, unique_name
 ACTION = {"message_type": "charge", "content": 60}
 STEP = {"name": "pay", "target_service": "tester", "action": ACTION}
 PIVOT = STEP | {"name": "ship", "pivot": True}
+UNDONE = STEP | {"compensation": ACTION}
+MAIL, TEXT = STEP | {"name": "mail"}, STEP | {"name": "text"}
 WAIT = {"name": "approve", "wait": {"timeout_seconds": 60}}
 
 
@@ -78,6 +80,8 @@ def test_a_handler_that_fails_twice_starts_one_saga_and_learns_its_end(hub_serve
         ({"steps": [STEP | {"action": ACTION | {"content": "x" * 70_000}}]}, "64 KiB"),
         ({"steps": [PIVOT, STEP | {"pivot": True}]}, "at most one pivot"),
         ({"steps": [PIVOT | {"compensation": ACTION}]}, "would never be sent"),
+        ({"steps": [UNDONE, MAIL, TEXT]}, "ambiguous among mail, text"),
+        ({"steps": [UNDONE, WAIT, MAIL | {"pivot": False}, TEXT]}, "ambiguous among mail, text"),
         ({"steps": [{"name": "pay"}]}, "needs an action or a wait"),
         ({"steps": [WAIT | {"action": ACTION}]}, "target_service is missing"),
         ({"steps": [WAIT | {"target_service": "tester"}]}, "target_service needs an action"),
@@ -102,6 +106,22 @@ def test_a_saga_that_the_hub_refuses_fails_before_the_commit(hub, sqlite, argume
         with pytest.raises((TypeError, ValueError), match=problem):
             outgoing(db).start_saga(**arguments)
         assert db.execute("SELECT * FROM hub_outgoing").fetchall() == []
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [MAIL, TEXT],
+        [UNDONE, MAIL],
+        [UNDONE, MAIL, WAIT, TEXT],
+        [UNDONE, MAIL, PIVOT, TEXT],
+        [UNDONE, MAIL | {"pivot": False}, TEXT | {"pivot": False}],
+    ],
+)
+def test_a_saga_whose_pivot_is_clear_passes_both_checks(hub, sqlite, steps):
+    hub.start_saga(steps)
+    with sqlite.transaction() as db:
+        outgoing(db).start_saga(steps)
 
 
 @pytest.mark.parametrize(

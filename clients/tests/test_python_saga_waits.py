@@ -17,7 +17,7 @@ from message_hub import (
     SQLiteDatabase,
     outgoing,
 )
-from message_hub.testing import AsyncHubServer, deliver_async
+from message_hub.testing import AsyncHubServer
 from message_hub.types import SagaEnd
 from orms import SyncAlchemy
 from support import pull_service, unique_name, until
@@ -267,36 +267,6 @@ def test_an_aborted_saga_stops_its_handler_and_waits_until_it_has_ended(
     assert events == ["started", "stopped", "cleaned up", "refunded"]
     assert caplog.text.count("waits for the handler to end") == 1
     assert "is not done: its saga is to compensate, with the cause aborted" in caplog.text
-
-
-@pytest.mark.parametrize(("size", "is_kept"), [(4096, True), (4097, False), (70_000, False)])
-def test_a_participant_is_warned_once_of_a_reply_that_its_saga_drops(server, tmp_path, size, is_kept, caplog):
-    hub = pull_service(server)
-    reply = "ü" + "x" * (size - len('"ü"'.encode()))
-    receiver = Receiver()
-    receiver.on("pay")(SQLiteDatabase(tmp_path / "app.db").once(lambda message, db: reply))
-    server.consume(hub.service, receiver)
-
-    saga = hub.wait_for_saga(hub.start_saga([step("pay", hub.service)]))
-
-    assert (saga["steps"][0].get("reply") == reply) == is_kept
-    assert caplog.text.count("later steps and the end message get null") == (0 if is_kept else 1)
-
-
-@pytest.mark.asyncio
-async def test_only_the_long_reply_of_an_action_gets_a_warning(caplog):
-    receiver = Receiver()
-
-    @receiver.on("pay")
-    async def pay(message):
-        return "x" * 5000
-
-    await deliver_async(receiver, "pay", None)
-    await deliver_async(receiver, "pay", None, saga={"id": SAGA, "step": "pay", "phase": "compensation"})
-    assert "get null" not in caplog.text
-
-    await deliver_async(receiver, "pay", None, saga={"id": SAGA, "step": "pay"})
-    assert "its reply has 5002 bytes" in caplog.text
 
 
 def nested(depth):

@@ -1,10 +1,11 @@
-"""What a handler sends has the tenant of its message, unless it names its own."""
+"""What a handler sends has the tenant of its message, unless it names its own or none."""
 
 import json
 
+import httpx
 import pytest
 
-from message_hub import Hub
+from message_hub import Hub, ReplyError
 from relays import proxy_to
 from support import http_server, pull_service, service, unique_name, until
 
@@ -31,7 +32,7 @@ def recorder(server):
         if path == "/messages":
             envelope = json.loads(body)
             tenants[envelope["message_type"]] = envelope.get("tenant")
-        return 200
+        return httpx.Response(200, json={"state": "prepared"}) if path.endswith("/prepare") else 200
 
     with http_server(record) as url:
         hub = server.client(unique_name())
@@ -43,8 +44,13 @@ def recorder(server):
 
 @pytest.mark.parametrize(
     ("incoming", "own", "expected"),
-    [('Zoë "100%"', None, 'Zoë "100%"'), ("acme", "globex", "globex"), (None, None, None)],
-    ids=["inherited", "own", "none"],
+    [
+        ('Zoë "100%"', None, 'Zoë "100%"'),
+        ("acme", "globex", "globex"),
+        (None, None, None),
+        ("acme", "NO_TENANT", None),
+    ],
+    ids=["inherited", "own", "none", "not-inherited"],
 )
 def test_each_way_to_send_passes_the_tenant_on(request, hub, forwarder, recorder, incoming, own, expected):
     target, tenants = recorder
@@ -57,13 +63,15 @@ def test_each_way_to_send_passes_the_tenant_on(request, hub, forwarder, recorder
     assert tenants == dict.fromkeys(ways, expected)
 
 
-def test_a_repeat_with_another_tenant_or_none_is_still_a_repeat(hub, forwarder, target):
-    first, *repeats = (
-        hub.request(forwarder, "forward-with-key", target.service, tenant=tenant, max_retries=0)
-        for tenant in ("acme", "globex", None)
-    )
+def test_a_repeat_without_a_tenant_is_a_repeat_and_one_with_another_is_refused(hub, forwarder, target):
+    def forward(tenant):
+        return hub.request(forwarder, "forward-with-key", target.service, tenant=tenant, max_retries=0)
 
-    assert repeats == [first, first]
+    first = forward("acme")
+    with pytest.raises(ReplyError):
+        forward("globex")
+
+    assert forward(None) == first
     assert hub.call("GET", f"/messages/{first['send']}")["tenant"] == "acme"
 
 

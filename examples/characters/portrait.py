@@ -28,8 +28,7 @@ def paint(name: str) -> str:
 @receiver.on("character.created")
 def created(message: Message[Character]) -> None:
     portrait = {"id": message.content.id, "svg": paint(message.content.name)}
-    # With this key, a repeated job sends no second message.
-    hub.send("character", "portrait.painted", portrait, idempotency_key=message.id)
+    hub.send("character", "portrait.painted", portrait)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from message_hub import AsyncHub, Hub, MemoryInbox, NotAcceptedError, Receiver, ReplyTimeoutError
+from message_hub import AsyncHub, Hub, HubError, MemoryInbox, NotAcceptedError, Receiver, ReplyTimeoutError
 
 
 @pytest.fixture
@@ -22,6 +22,16 @@ def test_a_refusal_has_its_code_fields_and_cure(hub):
     assert failure.value.code == "HUB-1003"
     assert {error["pointer"] for error in failure.value.errors} == {"/priority", "/orderingkey"}
     assert "Correct every field" in failure.value.cure
+
+
+@pytest.mark.parametrize(("priority", "error_type"), [(1, HubError), (10, NotAcceptedError)])
+def test_a_batch_counts_as_not_accepted_only_if_all_its_messages_are_refused(hub, priority, error_type):
+    message = {"sender_service": "shop", "target_service": "shop", "message_type": "t", "content": 1}
+    messages = [message | {"priority": priority}, message | {"priority": 10}]
+
+    with pytest.raises(HubError, match="priority") as failure:
+        hub.call("POST", "/messages/batch", {"messages": messages})
+    assert (failure.type, failure.value.code) == (error_type, "HUB-1215")
 
 
 def test_a_hub_that_is_down_has_certainly_not_accepted():

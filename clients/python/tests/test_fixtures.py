@@ -78,7 +78,7 @@ async def test_clients_from_the_import_use_the_hub_of_each_test(hub_server, topi
 
 def test_deliver_takes_a_saga_and_a_schedule_as_dicts():
     step = {"id": "order-7", "step": "pay"}
-    defaults = {"phase": "action", "replies": {}, "signals": {}, "waits": False}
+    defaults = {"phase": "action", "replies": {}, "signals": {}, "waits": False, "dropped_replies": []}
     assert deliver(receiver, "context", None, saga=step) == step | defaults
     signalled = step | {"signals": {"approve": "yes"}, "waits": True}
     assert deliver(receiver, "context", None, saga=signalled) == defaults | signalled

@@ -8,6 +8,7 @@ import express from "express";
 import Sqlite from "libsql";
 import {
   Hub,
+  NO_TENANT,
   outgoing,
   Participant,
   PostgresDatabase,
@@ -75,6 +76,7 @@ receiver.on("describe*", (message) => ({
 }));
 receiver.on("large", () => "x".repeat(70_000));
 receiver.on("not-json", () => ({ items: new Map([[1, 2]]) }));
+receiver.on("read-reply", ({ saga, content }) => saga.replies[content]);
 receiver.on("ignore", () => {});
 receiver.on("generator", () => (function* () {})());
 receiver.on("error", () => new Error());
@@ -216,11 +218,27 @@ receiver.on(
   database.once(async ({ content }, db) => void (await effect(db, `credit ${content}`))),
 );
 
-const oneStep = (target, type) => [
-  { name: "a", target_service: target, action: { message_type: type, content: 1 } },
+const oneStep = (target, type, content = 1) => [
+  { name: "a", target_service: target, action: { message_type: type, content } },
 ];
 
-receiver.on("forward", async ({ content: { target, tenant } }) => {
+function makeCall(target, { way, content }) {
+  if (way === "publish") return hub.publish(`${target}.events`, way, content);
+  if (way === "batch") return hub.sendBatch([{ target_service: target, message_type: way, content }]);
+  if (way === "saga") return hub.startSaga(oneStep(target, way, content));
+  return hub[way](target, way, content);
+}
+
+// Makes all its calls at once, and then ends as the script says for this attempt.
+receiver.on("script", async ({ content: { target, calls, ends }, attempt }) => {
+  await Promise.all(calls.map((call) => makeCall(target, call)));
+  return { retry: new Retry({ afterSeconds: 0 }), snooze: new Snooze({ afterSeconds: 1 }) }[
+    ends[attempt - 1]
+  ];
+});
+
+receiver.on("forward", async ({ content: { target, tenant: own } }) => {
+  const tenant = own === "NO_TENANT" ? NO_TENANT : own;
   await hub.send(target, "send", 1, { tenant });
   await hub.publish(`${target}.events`, "publish", 1, { tenant });
   await hub.request(target, "request", 1, { tenant });

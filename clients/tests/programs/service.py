@@ -9,6 +9,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from contextvars import copy_context
 from copy import copy
 from dataclasses import asdict
 from datetime import timedelta
@@ -16,6 +17,7 @@ from functools import cache
 from pathlib import Path
 
 from message_hub import (
+    NO_TENANT,
     AsyncHub,
     Hub,
     Participant,
@@ -80,6 +82,7 @@ calls = itertools.count(1)
 receiver.on("describe*")(lambda message: asdict(message) | {"call": next(calls)})
 receiver.on("large")(lambda message: "x" * 70_000)
 receiver.on("not-json")(lambda message: {1})
+receiver.on("read-reply")(lambda message: message.saga.replies[message.content])
 receiver.on("ignore")(lambda message: None)
 receiver.on("generator")(lambda message: (step for step in range(3)))
 receiver.on("error")(lambda message: OSError())
@@ -246,13 +249,52 @@ def transfer(message, db):
 receiver.on("credit")(database.once(lambda message, db: effect(db, f"credit {message.content}")))
 
 
-def one_step(target, message_type):
-    return [{"name": "a", "target_service": target, "action": {"message_type": message_type, "content": 1}}]
+def one_step(target, message_type, content=1):
+    action = {"message_type": message_type, "content": content}
+    return [{"name": "a", "target_service": target, "action": action}]
+
+
+def make_call(client, target, way, content):
+    match way:
+        case "publish":
+            return client.publish(f"{target}.events", way, content)
+        case "batch":
+            return client.send_batch([{"target_service": target, "message_type": way, "content": content}])
+        case "saga":
+            return client.start_saga(one_step(target, way, content))
+    return getattr(client, way)(target, way, content)
+
+
+def scripted_end(message):
+    ends = message.content["ends"][message.attempt - 1 :]
+    return {"retry": Retry(after=0), "snooze": Snooze(after=1)}[ends[0]] if ends else None
+
+
+def script(message):
+    """Makes all its calls at once, and then ends as the script says for this attempt."""
+    target, calls = message.content["target"], message.content["calls"]
+    with ThreadPoolExecutor() as threads:
+        made = [threads.submit(copy_context().run, make_call, hub, target, **call) for call in calls]
+    for call in made:
+        call.result()
+    return scripted_end(message)
+
+
+async def async_script(message):
+    target, calls = message.content["target"], message.content["calls"]
+    async with AsyncHub(hub.service) as client:
+        await asyncio.gather(*(make_call(client, target, **call) for call in calls))
+    return scripted_end(message)
+
+
+receiver.on("script")(async_script if mode == "pull-async" else script)
 
 
 @receiver.on("forward")
 def forward(message):
     target, tenant = message.content["target"], message.content["tenant"]
+    if tenant == "NO_TENANT":
+        tenant = NO_TENANT
     hub.send(target, "send", 1, tenant=tenant)
     hub.publish(f"{target}.events", "publish", 1, tenant=tenant)
     hub.request(target, "request", 1, tenant=tenant)

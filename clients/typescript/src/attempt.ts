@@ -6,6 +6,7 @@ import { setMaxListeners } from "node:events";
 import { StackMarker } from "./async-stack.js";
 import type { Logger } from "./config.js";
 import { fromEnvelope, Retry, type Envelope, type Message } from "./message.js";
+import { SendKeys } from "./send-keys.js";
 import { unlessAborted } from "./timers.js";
 
 /** The attempt has ended before its handler. */
@@ -37,10 +38,14 @@ export class Attempt {
   readonly destination: string | undefined;
   /** The option `rejectUnreadable` of the receiver that runs it. */
   rejectsUnreadable = false;
+  /** Whether `once` has the record of its step, which also knows of a compensation. */
+  hasStepRecord = false;
+  readonly sendKeys: SendKeys;
   readonly #marker = new StackMarker();
   readonly #trackedEnds: Promise<void>[] = [];
   #timeoutMs: number | undefined;
   #isSignalUsed = false;
+  #hasEnded = false;
 
   constructor(
     envelope: Envelope,
@@ -59,6 +64,7 @@ export class Attempt {
       },
     };
     this.destination = envelope.topic ?? envelope.target_service;
+    this.sendKeys = new SendKeys(envelope.target_service, this.message);
     byMessage.set(this.message, this);
   }
 
@@ -97,8 +103,14 @@ export class Attempt {
     } finally {
       clearTimeout(timer);
       this.#timeoutMs = undefined;
+      this.#hasEnded = true;
       if (runningById.get(id) === this) runningById.delete(id);
     }
+  }
+
+  /** Not for what a handler leaves behind. But after an abort, its code may go on beside its retry. */
+  get derivesKeys(): boolean {
+    return !this.#hasEnded || this.signal.aborted;
   }
 
   /** Runs a handler inside `once`. Its transaction ends when the signal aborts, but its code goes on. */

@@ -102,6 +102,7 @@ export class Database<Connection> {
     const wrapped: Handler<Content> = async (message) => {
       const attempt = Attempt.of(message);
       attempt?.throwIfAborted();
+      if (attempt && message.saga) attempt.hasStepRecord = true;
 
       const step: typeof handler = attempt ? (...args) => attempt.track(() => handler(...args)) : handler;
       return currentAttempt.run(attempt, () =>

@@ -1,4 +1,4 @@
-/** Warns of a write to the hub that a rollback does not undo, and that a retry repeats. */
+/** Warns of a write to the hub that a rollback does not undo, and that a retry can repeat. */
 
 import type { Logger } from "./config.js";
 import { Scope } from "./scope.js";
@@ -27,7 +27,7 @@ export function warnIfInTransaction(target: string, body: unknown, logger: Logge
 
   warnOnce(
     logger,
-    `${write.effect} inside a database transaction, without a key. A rollback does not undo that, and a retry repeats it: ${write.cure}`,
+    `${write.effect} inside a database transaction, without a key. A rollback does not undo that, and a retry can repeat it: ${write.cure}`,
   );
 }
 

@@ -8,6 +8,7 @@ export const codes = {
   messageConflict: "HUB-1203",
   keyInProgress: "HUB-1205",
   batchRefused: "HUB-1209",
+  batchIncomplete: "HUB-1215",
   noService: "HUB-1301",
   heartbeatUnknown: "HUB-1307",
   heartbeatNotExpected: "HUB-1308",
@@ -119,6 +120,11 @@ export function isRefusal(error: unknown): boolean {
   return error.status < 500 && ![408, 429].includes(error.status);
 }
 
+/** Whether the hub has refused some messages of a batch, and stored the others. */
+export function isPartlyAccepted({ code, results }: Problem): boolean {
+  return code === codes.batchIncomplete && ((results ?? []) as Problem[]).some((result) => !result.code);
+}
+
 /** A problem as the text of an error. */
 export function describe({ code, detail = "", errors = [], votes = [], results, cure }: Problem): string {
   return [
@@ -129,7 +135,7 @@ export function describe({ code, detail = "", errors = [], votes = [], results, 
     ...votes
       .filter((vote) => !detail.includes(vote.reason ?? ""))
       .map((vote) => `${vote.branch}: ${vote.reason}`),
-    ...((results ?? []) as Problem[]).filter((result) => result.code !== codes.batchRefused).map(describe),
+    ...((results ?? []) as Problem[]).filter(({ code }) => code && code !== codes.batchRefused).map(describe),
     ...(cure ? [cure] : []),
   ].join("\n  ");
 }

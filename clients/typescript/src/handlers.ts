@@ -6,7 +6,7 @@ import type { Database } from "./database.js";
 import type { Inbox } from "./inbox.js";
 import type { Handler, Message } from "./message.js";
 import { onceDatabases } from "./once.js";
-import { awaitResult, classify, encodeReply, warnOfLongSagaReply, type Outcome } from "./outcome.js";
+import { awaitResult, classify, encodeReply, type Outcome } from "./outcome.js";
 import { recordCompensation, refuseIfCompensated } from "./saga-steps.js";
 import { traceProcess } from "./tracing.js";
 import { reportUnreadable } from "./unreadable.js";
@@ -87,13 +87,16 @@ export class Handlers {
       for (const database of this.#databases) await recordCompensation(database, saga, attempt.logger);
     }
 
+    // Only now, because an action that is compensated since must be refused.
+    const recalledByKey = message.idempotencyKey && (await this.inbox.get(message.idempotencyKey));
+    if (recalledByKey) return recalledByKey;
+
     attempt.signal.throwIfAborted();
     const result = await awaitResult(handler(message));
     attempt.throwIfInterrupted();
 
     const reply = encodeReply(message, result);
-    warnOfLongSagaReply(message, reply, attempt.logger);
-    await this.#record(message, reply);
+    await this.#record(attempt, reply);
     return reply;
   }
 
@@ -107,9 +110,10 @@ export class Handlers {
     return undefined;
   }
 
-  async #record(message: Message, reply: string): Promise<void> {
+  async #record({ message, hasStepRecord }: Attempt, reply: string): Promise<void> {
     try {
       await this.inbox.set(message.id, reply);
+      if (message.idempotencyKey && !hasStepRecord) await this.inbox.set(message.idempotencyKey, reply);
     } catch (error) {
       // The work is done. A failed attempt would make the hub ask for it again.
       this.logger.error(`the inbox did not record the message ${message.id}`, error);

@@ -3,6 +3,7 @@
 import { Outbox, Transaction } from "./batches.js";
 import { inRange, refuseUnknown, type ClientOptions, type Logger } from "./config.js";
 import { Consumer, type ConsumeOptions } from "./consumer.js";
+import { runSend } from "./handler-sends.js";
 import { startHeartbeats } from "./heartbeats.js";
 import { toInput, type Recipient } from "./message-input.js";
 import type { MessageOptions } from "./message.js";
@@ -27,7 +28,10 @@ import { path, Transport, type Call } from "./transport.js";
 import { requireSchema, type StandardSchema } from "./validation.js";
 
 export interface CallOptions {
-  /** Makes a repeat of the call take effect once, even from another process. Default: a new key. */
+  /**
+   * Makes a repeat of the call take effect once, even from another process. Default: a new key. In a handler,
+   * `send`, `publish`, `sendBatch` and `startSaga` derive one, so that its retry doubles no equal call.
+   */
   idempotencyKey?: string;
   /** Stops the wait for the hub. The error says whether the call may have taken effect. */
   signal?: AbortSignal;
@@ -91,8 +95,7 @@ export class Hub {
     if (inputs.length === 0) return [];
 
     const { results } = await traceSend(inputs, () =>
-      this.call<{ results: Schemas["AcceptedView"][] }>(
-        "POST",
+      this.#post<{ results: Schemas["AcceptedView"][] }>(
         "/messages/batch?atomic=true",
         { messages: inputs },
         options,
@@ -210,7 +213,7 @@ export class Hub {
   ): Promise<string> {
     const input = toSagaInput(steps, { timeoutSeconds, onEnd, tenant });
     const body = { sender_service: this.service, key: key ?? undefined, ...input };
-    const saga = await traceSend([], () => this.call<Schemas["SagaView"]>("POST", "/sagas", body, options));
+    const saga = await traceSend([], () => this.#post<Schemas["SagaView"]>("/sagas", body, options));
     return saga.id;
   }
 
@@ -288,9 +291,18 @@ export class Hub {
     for (const warning of warnings) this.logger.warn(`service ${service.name}: ${warning}`);
   }
 
+  #post<T extends object>(
+    target: string,
+    body: object,
+    { idempotencyKey, signal, ...rest }: CallOptions,
+  ): Promise<T> {
+    refuseUnknown(rest);
+    return runSend<T>(this.#transport, target, { body, idempotencyKey, signal });
+  }
+
   #send(call: SendCall): Promise<string> {
     return traceSend([call.body], async () => {
-      const { id } = await this.#transport.run<Schemas["AcceptedView"]>("POST", "/messages", call);
+      const { id } = await runSend<Schemas["AcceptedView"]>(this.#transport, "/messages", call);
       recordMessageId(id);
       return id;
     });

@@ -2,7 +2,7 @@
 
 import { DROPPED_REPLY } from "./outcome.js";
 
-/** Maps the id of each handled message to its reply. Both methods may be async. */
+/** Maps the id of each handled message, and its `idempotencyKey`, to its reply. Both methods may be async. */
 export interface Inbox {
   get(messageId: string): string | null | undefined | Promise<string | null | undefined>;
   set(messageId: string, reply: string): unknown;

@@ -29,7 +29,9 @@ export {
 } from "./message.js";
 export { outgoing, type Outgoing } from "./outgoing.js";
 export { Participant, type Branch, type ParticipantSteps } from "./participant.js";
+export { NO_TENANT } from "./propagation.js";
 export { Receiver, type ReceiverOptions } from "./receiver.js";
+export { DroppedReplyError } from "./saga-replies.js";
 export { SagaStepCompensated } from "./saga-signals.js";
 export type { SagaEnd, SagaOptions, SagaSelector, SignalOptions } from "./sagas.js";
 export type { Schemas } from "./schema.js";

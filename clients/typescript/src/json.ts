@@ -25,6 +25,18 @@ export function stringify(body: unknown): string {
   });
 }
 
+/** The JSON values of a body, with all fields in the order of their names. */
+export function sortedCopy(body: unknown): unknown {
+  return JSON.parse(stringify(body), (_, value: unknown, context?: { source: string }) => {
+    // The digits of a number from `JSON.rawJSON` may not fit into a double.
+    if (typeof value === "number" && context && String(value) !== context.source)
+      return (JSON as JSON & { rawJSON(text: string): unknown }).rawJSON(context.source);
+
+    if (typeof value !== "object" || value === null || Array.isArray(value)) return value;
+    return Object.fromEntries(Object.entries(value).sort(([one], [other]) => (one < other ? -1 : 1)));
+  });
+}
+
 /** The query of an ORM is no `Promise`, and runs only when it is awaited. */
 export function isThenable(value: unknown): value is PromiseLike<unknown> {
   return typeof (value as { then?: unknown } | null | undefined)?.then === "function";

@@ -1,12 +1,13 @@
 /** A message as its sender and its handler see it, and what a handler can answer. */
 
+import { guardEnd, guardReplies } from "./saga-replies.js";
 import type { Schemas } from "./schema.js";
 
 /** The optional fields of a message. */
 export interface MessageOptions {
   idempotencyKey?: string;
   orderingKey?: string;
-  /** Whom the message is for, such as a customer. Default in a handler: the tenant of its message. */
+  /** Whom the message is for, such as a customer. Default in a handler: that of its message, unless `NO_TENANT`. */
   tenant?: string;
   metadata?: Record<string, unknown>;
   priority?: number;
@@ -18,7 +19,7 @@ export interface MessageOptions {
   keepReply?: boolean;
 }
 
-/** The step of a saga that a message does or undoes. */
+/** The step of a saga that a message does or undoes. Reading a reply in `dropped_replies` throws. */
 export type SagaContext = Omit<Schemas["SagaContext"], "signals"> & {
   /** The values of the signals that have come, by step. */
   signals: Record<string, unknown>;
@@ -39,6 +40,10 @@ export interface Message<Content = unknown> {
   metadata: Record<string, unknown>;
   createdAt: Date;
   attempt: number;
+  /** How often a handler has snoozed it; absent for 0. */
+  snoozes?: number;
+  /** Of a saga's step or end message. It stays the same even if a restored hub sends that under another `id`. */
+  idempotencyKey?: string;
   orderingKey?: string;
   tenant?: string;
   topic?: string;
@@ -104,22 +109,26 @@ export type Envelope = Omit<Schemas["ReceivedMessage"], "lease_until" | "target_
 };
 
 export function fromEnvelope(envelope: Envelope): Omit<Message, "signal"> {
-  const { saga, schedule } = envelope;
+  const { saga, schedule, idempotency_key: key } = envelope;
   return {
     id: envelope.id,
     type: envelope.message_type,
-    content: envelope.content,
+    content: guardEnd(envelope.content),
     sender: envelope.sender_service,
     metadata: envelope.metadata,
     createdAt: new Date(envelope.created_at),
     attempt: envelope.attempt,
+    snoozes: envelope.snoozes || undefined,
+    idempotencyKey: key && key !== envelope.id ? key : undefined,
     orderingKey: envelope.ordering_key ?? undefined,
     tenant: envelope.tenant ?? undefined,
     topic: envelope.topic ?? undefined,
     publicationId: envelope.publication_id ?? undefined,
     traceparent: envelope.traceparent ?? undefined,
     tracestate: envelope.tracestate ?? undefined,
-    saga: saga ? { ...saga, signals: saga.signals ?? {} } : undefined,
+    saga: saga
+      ? { ...saga, replies: guardReplies(saga.replies, saga.dropped_replies), signals: saga.signals ?? {} }
+      : undefined,
     schedule: schedule ? { name: schedule.name, scheduledAt: new Date(schedule.scheduled_at) } : undefined,
   };
 }

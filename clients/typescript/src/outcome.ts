@@ -7,6 +7,7 @@ import type { Logger } from "./config.js";
 import { isLazy, isThenable, NotAwaitedError, stringify } from "./json.js";
 import { Reject, Retry, Snooze, type Message } from "./message.js";
 import { describeOrigin } from "./origin.js";
+import { DroppedReplyError } from "./saga-replies.js";
 import { unreadablePart, type UnreadablePart } from "./unreadable.js";
 
 export const NO_REPLY = "null";
@@ -14,8 +15,6 @@ export const NO_REPLY = "null";
 export const DROPPED_REPLY = '{"hub_reply_dropped":true}';
 
 const MAX_REPLY_BYTES = 64 << 10;
-const MAX_SAGA_REPLY_BYTES = 4096;
-const NULL_REPLY = "later steps and the end message get null";
 /** As in `{ results: await Promise.allSettled(…) }`. */
 const ERROR_DEPTH = 2;
 const MAX_REASON_CHARS = 1024;
@@ -147,21 +146,11 @@ export function encodeReply(message: Message, result: unknown, maxBytes = MAX_RE
     const reply = stringify(result ?? null);
     if (Buffer.byteLength(reply) <= maxBytes) return reply;
   } catch (error) {
-    if (error instanceof NotAwaitedError) throw error;
+    if (error instanceof NotAwaitedError || error instanceof DroppedReplyError) throw error;
     cause = String(error);
   }
 
-  if (message.saga?.phase === "action") cause += `; ${NULL_REPLY}`;
   const logger = currentAttempt.getStore()?.logger ?? console;
   logger.warn(`${message.id} is done, but its reply is dropped: ${cause}`);
-  return message.saga ? NO_REPLY : DROPPED_REPLY;
-}
-
-export function warnOfLongSagaReply({ id, saga }: Message, reply: string, logger: Logger): void {
-  const size = saga?.phase === "action" ? Buffer.byteLength(reply) : 0;
-  if (size > MAX_SAGA_REPLY_BYTES)
-    logger.warn(
-      `${id} is done, but its reply has ${size} bytes, ` +
-        `and a saga keeps at most ${MAX_SAGA_REPLY_BYTES}: ${NULL_REPLY}`,
-    );
+  return DROPPED_REPLY;
 }

@@ -6,6 +6,7 @@
 
 import { stringify } from "./json.js";
 import type { MessageOptions } from "./message.js";
+import { NO_TENANT } from "./propagation.js";
 import {
   MAX_WAIT_DAYS,
   requireSelector,
@@ -49,7 +50,6 @@ const object = rule(
 );
 const messageType = printableText(100);
 const idempotencyKey = text(255);
-const tenant = printableText(128);
 const sagaKey = printableText(128);
 const sagaId = rule("be a UUID", (value) => typeof value === "string" && UUID.test(value));
 const priority = integer(0, 9);
@@ -163,6 +163,19 @@ function checkSteps(steps: Schemas["SagaStepInput"][]): void {
     if ((isAfterPivot || current.pivot) && current.wait)
       throw new TypeError(`${path}.wait is not allowed: the pivot and later steps cannot wait`);
   }
+  checkPivot(steps);
+}
+
+/** Without a named pivot, the hub takes the only action after the last compensation or wait. */
+function checkPivot(steps: Schemas["SagaStepInput"][]): void {
+  if (steps.some(({ pivot }) => pivot) || !steps.some(({ compensation }) => compensation)) return;
+
+  const last = steps.slice(steps.findLastIndex((step) => step.compensation ?? step.wait) + 1);
+  if (last.length > 1 && last.some(({ pivot }) => pivot !== false))
+    throw new TypeError(
+      `the pivot is ambiguous among ${last.map((step) => step.name).join(", ")}: ` +
+        "set `pivot` to true for the first that cannot be undone, or to false for all of them",
+    );
 }
 
 function checkStep(step: Schemas["SagaStepInput"], path: string): void {
@@ -172,6 +185,10 @@ function checkStep(step: Schemas["SagaStepInput"], path: string): void {
   else if (!step.wait) throw new TypeError(`${path} needs an action or a wait`);
   else if (step.target_service) throw new TypeError(`${path}.target_service needs an action`);
   else if (step.compensation) throw new TypeError(`${path}.compensation needs an action`);
+}
+
+function tenant(value: unknown, path: string): void {
+  if (value !== NO_TENANT) printableText(128)(value, path);
 }
 
 function metadata(value: unknown, path: string): void {

@@ -3,6 +3,13 @@
 import { currentAttempt } from "./attempt.js";
 import { currentTrace, type TraceContext } from "./tracing.js";
 
+/**
+ * As the `tenant` of a handler's send: it has none, instead of that of the handled message.
+ *
+ * No real tenant has a control character.
+ */
+export const NO_TENANT = "\0no tenant";
+
 /** It stays out of the body, so a repeat has the same bytes. */
 export function inherited(): TraceContext & { correlationId?: string } {
   const id = currentAttempt.getStore()?.message.metadata.correlation_id;
@@ -19,11 +26,8 @@ export function inheritedHeaders(): Record<string, string> {
   };
 }
 
-/**
- * The body of a message or saga, with its own tenant or else that of the handled message.
- *
- * The hub ignores this field when it compares a repeat. One before 0.5 refuses it, even as null.
- */
+/** The body of a message or saga, with its own tenant or else that of the handled message. */
 export function withTenant<Body extends object>(body: Body & { tenant?: string | null }): Body {
-  return { ...body, tenant: body.tenant ?? currentAttempt.getStore()?.message.tenant };
+  const tenant = body.tenant ?? currentAttempt.getStore()?.message.tenant;
+  return { ...body, tenant: tenant === NO_TENANT ? undefined : tenant };
 }

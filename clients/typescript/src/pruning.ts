@@ -24,6 +24,8 @@ const KEYS = {
   hub_saga_step: "saga_id",
 };
 const BATCH_SIZE = 500;
+/** The row of an end message's key names no message, so one sample is not enough. */
+const SAMPLES = 10;
 const CLOCK_SKEW_MS = DAY_MS;
 const MESSAGE_ENDED = ["delivered", "cancelled", "expired", "discarded"];
 const SAGA_ENDED = ["completed", "compensated"];
@@ -90,11 +92,7 @@ export class Pruner {
 
     // The hub also responds with 404 to a token that may not see a message.
     const role = table === "hub_inbox" ? "target_service" : "sender_service";
-    const [newest] = await this.#query(
-      `SELECT message_id AS id FROM ${table} ORDER BY updated_at DESC LIMIT 1`,
-    );
-    const sample = newest && (await this.#findMessage(newest.id));
-    if (sample?.[role] !== this.hub.service) return undefined;
+    if (!(await this.#maySee(table, role))) return undefined;
 
     // Usually, the hub has no message of that age, which saves a call for each row.
     const before = new Date(Date.now() - RETENTION_DAYS * DAY_MS + CLOCK_SKEW_MS);
@@ -110,6 +108,14 @@ export class Pruner {
       const message = await this.#findMessage(id);
       return !message || MESSAGE_ENDED.includes(message.status);
     };
+  }
+
+  async #maySee(table: RecordTable, role: "target_service" | "sender_service"): Promise<boolean> {
+    const sql = `SELECT message_id AS id FROM ${table} ORDER BY updated_at DESC LIMIT ${SAMPLES}`;
+    for (const { id } of await this.#query(sql)) {
+      if ((await this.#findMessage(id))?.[role] === this.hub.service) return true;
+    }
+    return false;
   }
 
   async #findMessage(id: string): Promise<Schemas["MessageView"] | undefined> {

@@ -3,7 +3,8 @@
 import type { Logger } from "./config.js";
 import type { Database } from "./database.js";
 import { Reject, type Message, type SagaContext } from "./message.js";
-import { awaitResult, encodeReply, requireDone } from "./outcome.js";
+import { awaitResult, DROPPED_REPLY, encodeReply, requireDone } from "./outcome.js";
+import { asDelivered, guardReplies } from "./saga-replies.js";
 import { isMissingTable } from "./tables.js";
 import { warnOnce } from "./warnings.js";
 
@@ -59,9 +60,8 @@ export async function runStep<Connection, Content>(
     const reply = isDue ? row.reply?.slice(STILL_TO_UNDO.length) || null : row.reply;
     // A signal proves an effect, such as a payment, even if the action's transaction has never committed.
     if (isDue || row.state === "done" || row.state === "signalled") {
-      // The hub lacks this reply if the action's response was lost.
-      const replies = reply ? { ...saga.replies, [saga.step]: JSON.parse(reply) as unknown } : saga.replies;
-      requireDone(await awaitResult(handler({ ...message, saga: { ...saga, replies } }, connection)));
+      const undone = { ...message, saga: reply ? withOwnReply(saga, reply) : saga };
+      requireDone(await awaitResult(handler(undone, connection)));
     }
     return { state: "compensated", reply };
   }
@@ -81,6 +81,18 @@ export async function runStep<Connection, Content>(
   if (row.state === "done") return JSON.parse(row.reply);
   // Only now, because a refusal must be committed, too.
   throw new Reject(row.state === "refused" ? row.reply : "the step is compensated already");
+}
+
+/** The hub lacks this reply if the action's response was lost, or too long. */
+function withOwnReply(saga: SagaContext, reply: string): SagaContext {
+  const dropped = (saga.dropped_replies ?? []).filter((step) => step !== saga.step);
+  if (reply === DROPPED_REPLY) dropped.push(saga.step);
+
+  const replies = {
+    ...asDelivered(saga.replies, dropped.concat(saga.step)),
+    [saga.step]: JSON.parse(reply) as unknown,
+  };
+  return { ...saga, replies: guardReplies(replies, dropped), dropped_replies: dropped };
 }
 
 /** Commits `compensated` before a handler without `once` runs. From then on, a signal throws. */

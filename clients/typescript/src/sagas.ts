@@ -15,7 +15,7 @@ export interface SagaOptions {
   timeoutSeconds?: number;
   /** The message that this service gets once the saga is completed or compensated. Its content is a `SagaEnd`. */
   onEnd?: Schemas["SagaEndInput"];
-  /** The tenant of all its messages. Default in a handler: the tenant of the handled message. */
+  /** The tenant of all its messages. Default in a handler: that of its message, unless `NO_TENANT`. */
   tenant?: string;
 }
 
@@ -35,7 +35,7 @@ export interface SignalOptions extends SagaSelector {
   sender?: string;
 }
 
-/** How a saga has ended. `context` is that of `onEnd`. */
+/** How a saga has ended. `context` is that of `onEnd`. Reading a reply in `dropped_replies` throws. */
 export type SagaEnd<Context = unknown> = Omit<Schemas["SagaEnd"], "context"> & { context: Context };
 
 /** The statuses in which a saga moves by itself. */

@@ -9,6 +9,7 @@ import {
   codes,
   describe,
   HubError,
+  isPartlyAccepted,
   NotAcceptedError,
   RolledBackError,
   UnknownOutcomeError,
@@ -44,6 +45,12 @@ interface HttpRequest {
   method: string;
   headers: Record<string, string>;
   body?: string;
+}
+
+interface Success<T = unknown> {
+  result: T;
+  /** Whether an earlier request with the same key had made the result. */
+  isRepeat: boolean;
 }
 
 interface FailedAttempt {
@@ -87,6 +94,10 @@ export class Transport {
   }
 
   async run<T>(method: string, target: string, call: Call = {}): Promise<T> {
+    return (await this.exchange<T>(method, target, call)).result;
+  }
+
+  async exchange<T>(method: string, target: string, call: Call): Promise<Success<T>> {
     if (method === "POST" && !call.idempotencyKey) warnIfInTransaction(target, call.body, this.logger);
 
     const { waitMs = 0, timeoutMs = this.timeoutMs + waitMs, signal } = call;
@@ -117,10 +128,10 @@ export class Transport {
         Math.min(attemptMs, deadline - performance.now()),
         signal,
       );
-      if ("result" in outcome) return outcome.result as T;
+      if ("result" in outcome) return outcome as Success<T>;
 
       tokenError = outcome.tokenError;
-      mayHaveSucceeded ||= outcome.mayHaveSucceeded;
+      mayHaveSucceeded ||= outcome.mayHaveSucceeded || isPartlyAccepted(outcome.problem);
       // What another node has said tells more than a lost connection.
       if (outcome.problem.status || !problem.code) problem = outcome.problem;
       if (outcome.retryAfterMs === undefined || signal?.aborted) break;
@@ -145,6 +156,7 @@ export class Transport {
     }
 
     if (problem.code === codes.rolledBack) throw new RolledBackError(describe(problem), problem);
+    if (isPartlyAccepted(problem)) throw new HubError(describe(problem), problem);
     const text = signal?.aborted ? "the call was aborted" : describe(problem);
     const options = signal?.aborted ? { cause: signal.reason as unknown } : undefined;
     // A refusal says nothing about an earlier attempt: the token may have expired in between.
@@ -187,7 +199,7 @@ export class Transport {
     request: HttpRequest,
     timeoutMs: number,
     signal?: AbortSignal,
-  ): Promise<{ result: unknown } | FailedAttempt> {
+  ): Promise<Success | FailedAttempt> {
     const isFunction = typeof this.#token === "function";
     try {
       const timeout = isFunction
@@ -231,7 +243,7 @@ async function attempt(
   { url, ...init }: HttpRequest,
   timeoutMs: number,
   signal?: AbortSignal,
-): Promise<{ result: unknown } | FailedAttempt> {
+): Promise<Success | FailedAttempt> {
   // Not `AbortSignal.any`: `fetch` would reject with the reason of `signal`, which may be any value.
   const controller = new AbortController();
   const abort = () => controller.abort(new Error("timeout"));
@@ -242,7 +254,8 @@ async function attempt(
       fetch(url, { ...init, redirect: "manual", signal: controller.signal }),
     );
     const body = parseObject(await response.text());
-    return response.status === 204 || (response.ok && body) ? { result: body } : refusal(response, body);
+    if (response.status !== 204 && !(response.ok && body)) return refusal(response, body);
+    return { result: body, isRepeat: response.headers.get("idempotent-replayed") === "true" };
   } catch (error) {
     // Throws if the request itself is at fault, like a GET with a body: no retry would help.
     const request = new Request(url, init);

@@ -1,6 +1,7 @@
 /** Checks bodies with any library that implements Standard Schema (https://standardschema.dev). */
 
 import type { Handler, Message } from "./message.js";
+import { droppedAtEnd, guardEnd, unguardEnd } from "./saga-replies.js";
 import { reportUnreadable } from "./unreadable.js";
 
 interface Issue {
@@ -35,10 +36,11 @@ export function validating<Content, Rest extends unknown[]>(
   handler: (message: Message<Content>, ...rest: Rest) => unknown,
 ): (message: Message, ...rest: Rest) => Promise<unknown> {
   return async (message, ...rest) => {
-    // In place, because a copy would read `signal`, which tells the attempt that the handler can stop.
-    message.content = await validate(schema, message.content, (fields) =>
+    const content = await validate(schema, unguardEnd(message.content), (fields) =>
       reportUnreadable(message, "content", `the content is invalid: ${fields}`),
     );
+    // In place, because a copy would read `signal`, which tells the attempt that the handler can stop.
+    message.content = guardEnd(content, droppedAtEnd(message.content));
     return handler(message as Message<Content>, ...rest);
   };
 }

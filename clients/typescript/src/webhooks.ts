@@ -48,7 +48,8 @@ export class Verifier {
     // Content cannot pass for an envelope: its sender did not know the id.
     if (envelope?.id !== signedId) throw new WebhookVerificationError("Missing Hub-Signature");
     const { traceparent, tracestate } = headers;
-    return { kind: "message", envelope: { traceparent, tracestate, ...envelope } };
+    const snoozes = Number(headers["hub-snoozes"] ?? 0);
+    return { kind: "message", envelope: { traceparent, tracestate, snoozes, ...envelope } };
   }
 
   #verify(headers: HeaderValues, payload: Buffer | string): void {
@@ -94,6 +95,8 @@ function cloudEvent(headers: HeaderValues, content: unknown): Envelope {
     attempt: Number(attribute("attempt")),
     ordering_key: optional("orderingkey"),
     tenant: optional("tenant"),
+    // A service can ask for it in quotes.
+    idempotency_key: headers["idempotency-key"]?.replaceAll('"', ""),
     topic: optional("topic"),
     publication_id: optional("publicationid"),
     schedule:

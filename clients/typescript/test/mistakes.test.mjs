@@ -93,6 +93,7 @@ test("outgoing refuses a saga that no hub accepts", async () => {
   const twenty = Array.from({ length: 20 }, (_, index) => step(`s${index}`));
   const pivot = step("ship", { pivot: true });
   const wait = { timeout_seconds: 7_776_000 };
+  const undone = step("pay", { compensation: action });
 
   for (const [steps, error] of [
     [[], /1 to 20 steps/],
@@ -103,6 +104,8 @@ test("outgoing refuses a saga that no hub accepts", async () => {
     [[pivot, step("a", { pivot: true })], /second pivot/],
     [[pivot, step("a", { compensation: action })], /would never be sent/],
     [[step("a", { action: { ...action, content: "ä".repeat(33_000) } })], /64 KiB/],
+    [[undone, step("a"), step("b")], /ambiguous among a, b/],
+    [[undone, step("a", { pivot: false }), step("b")], /ambiguous among a, b/],
     [[{ name: "a" }], /steps\[0\] needs an action or a wait/],
     [[{ name: "a", action }], /steps\[0\].target_service must/],
     [[{ name: "a", wait, target_service: "shop" }], /target_service needs an action/],
@@ -120,6 +123,9 @@ test("outgoing refuses a saga that no hub accepts", async () => {
   await assert.rejects(start([pivot], { tenant: "a\nb" }), /tenant must have no control/);
   await assert.rejects(start([pivot], { onEnd: { messageType: "t" } }), /onEnd can have message_type/);
 
+  await start([undone, step("a"), { name: "b", wait }, step("c")]);
+  await start([undone, step("a"), pivot, step("b")]);
+  await start([undone, step("a", { pivot: false }), step("b", { pivot: false })]);
   await start(twenty, { timeoutSeconds: 604_800, onEnd: { message_type: "t" } });
   await start([step("a", { wait }), { name: "b", wait }, pivot], { key: "k".repeat(128) });
 });

@@ -245,23 +245,6 @@ test("a handler that does not use its signal finishes after an abort, and its re
   assert.deepEqual([saga.status, saga.steps[0].reply], ["compensated", "ch_1"]);
 });
 
-test("a reply that a saga cannot keep causes a warning", async () => {
-  const logger = recordingLogger();
-  const echo = new Receiver({ logger }).on("echo", ({ content }) => content);
-  const saga = { id: randomUUID(), step: "pay" };
-  const fits = "ä".repeat(2047);
-
-  await deliver(echo, "echo", fits, { saga });
-  await deliver(echo, "echo", `${fits}a`);
-  await deliver(echo, "echo", `${fits}a`, { saga: { ...saga, phase: "compensation" } });
-  assert.deepEqual(logger.warnings, []);
-
-  await deliver(echo, "echo", `${fits}a`, { saga });
-  await deliver(echo, "echo", "a".repeat(70_000), { saga });
-  assert.equal(logger.warnings.length, 2);
-  for (const text of logger.warnings) assert.match(text, /later steps and the end message get null/);
-});
-
 test("deliver passes signals on, and has none by default", async () => {
   const echo = new Receiver().on("echo", ({ saga }) => saga.signals);
   const saga = { id: randomUUID(), step: "ship" };

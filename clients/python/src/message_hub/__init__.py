@@ -8,6 +8,7 @@ from ._client import Hub
 from ._database import Database
 from ._drivers import PostgresDatabase, SQLiteDatabase
 from ._errors import (
+    DroppedReplyError,
     HubError,
     NotAcceptedError,
     ReplyError,
@@ -21,14 +22,17 @@ from ._message import Message, Reject, Retry, SagaContext, ScheduleRun, Snooze
 from ._outgoing import AsyncOutgoing, Outgoing, outgoing
 from ._participant import Branch, Participant
 from ._receiver import Receiver
+from ._tracing import NO_TENANT
 
 __all__ = [
+    "NO_TENANT",
     "AsyncHub",
     "AsyncOutbox",
     "AsyncOutgoing",
     "Branch",
     "Database",
     "DatabaseAdapter",
+    "DroppedReplyError",
     "Hub",
     "HubError",
     "Inbox",

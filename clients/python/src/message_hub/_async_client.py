@@ -57,7 +57,7 @@ class AsyncHub:
     ) -> str:
         """Sends a message to a service. Returns its id once it is durable."""
         call = _calls.send(self.service, {"target_service": target}, message_type, content, options)
-        accepted = await self._transport.run(call)
+        accepted = await self._transport.send(call)
         return str(accepted["id"])
 
     async def publish(
@@ -65,7 +65,7 @@ class AsyncHub:
     ) -> str:
         """Sends a message to each subscriber of a topic. Returns its id once it is durable."""
         call = _calls.send(self.service, {"topic": topic}, message_type, content, options)
-        accepted = await self._transport.run(call)
+        accepted = await self._transport.send(call)
         return str(accepted["id"])
 
     async def send_batch(
@@ -74,7 +74,7 @@ class AsyncHub:
         """Sends up to 1,000 messages, all or none. Returns their ids once they are durable."""
         if not messages:
             return []
-        batch = await self._transport.run(_calls.send_batch(self.service, messages, idempotency_key))
+        batch = await self._transport.send(_calls.send_batch(self.service, messages, idempotency_key))
         return [accepted["id"] for accepted in batch["results"]]
 
     @overload
@@ -208,7 +208,7 @@ class AsyncHub:
         `key` names the saga among those of this service, and is free again only once it is compensated.
         """
         call = _calls.start_saga(self.service, steps, timeout_seconds, on_end, tenant, key, idempotency_key)
-        saga = await self._transport.run(call)
+        saga = await self._transport.send(call)
         return str(saga["id"])
 
     async def signal_saga(

@@ -8,6 +8,8 @@ from contextvars import ContextVar
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
+from ._send_keys import SendKeys
+
 T = TypeVar("T")
 
 
@@ -29,8 +31,18 @@ attempts: WeakValueDictionary[tuple[str, int], "Attempt"] = WeakValueDictionary(
 class Attempt:
     """Any thread may use it."""
 
-    def __init__(self, message_id: str, number: int, timeout: float | None, rejects_unreadable: bool) -> None:
+    def __init__(
+        self,
+        message_id: str,
+        number: int,
+        timeout: float | None,
+        rejects_unreadable: bool,
+        send_keys: SendKeys,
+    ) -> None:
         self.message_id = message_id
+        self.send_keys = send_keys
+        # Whether `once` has the record of its step, which also knows of a compensation.
+        self.has_step_record = False
         # The option of the receiver, which `once` has no other way to learn.
         self.rejects_unreadable = rejects_unreadable
         self._timeout = timeout
@@ -56,6 +68,11 @@ class Attempt:
     @property
     def has_ended(self) -> bool:
         return self._has_ended
+
+    @property
+    def derives_keys(self) -> bool:
+        """Not for what a handler leaves behind. But after an abort, its threads may run beside its retry."""
+        return (not self._has_ended or self._aborted.done()) and not self.send_keys.is_forked
 
     @property
     def is_overdue(self) -> bool:

@@ -98,6 +98,8 @@ class Call:
     # The service or topic in the name of the producer span. A call without one has no span.
     destination: str | None = None
     headers: dict[str, str] = field(default_factory=dict)
+    # False if the caller has passed the key.
+    is_key_random: bool = True
 
     @property
     def message_type(self) -> str | None:
@@ -172,8 +174,8 @@ def _write(
 ) -> Call:
     if key is None:
         warn_in_transaction(target, body)
-        key = new_key()
-    return Call("POST", target, body, str(key), wait=wait, destination=destination)
+        return Call("POST", target, body, wait=wait, destination=destination)
+    return Call("POST", target, body, str(key), wait=wait, destination=destination, is_key_random=False)
 
 
 def subscribe(

@@ -42,6 +42,7 @@ class Hub:
     Without a token, it reads the file MESSAGE_HUB_TOKEN_FILE for each request.
     With none of the addresses and tokens, it calls the `message-hub dev` that this user runs.
     Each call fails over between the nodes, and retries for `timeout` seconds.
+    The retry of a handler does not double an equal `send`, `publish`, `send_batch` or `start_saga`.
     """
 
     def __init__(
@@ -62,7 +63,7 @@ class Hub:
     def send(self, target: str, message_type: str, content: object, **options: Unpack[MessageOptions]) -> str:
         """Sends a message to a service. Returns its id once it is durable."""
         call = _calls.send(self.service, {"target_service": target}, message_type, content, options)
-        accepted = self._transport.run(call)
+        accepted = self._transport.send(call)
         return str(accepted["id"])
 
     def publish(
@@ -70,7 +71,7 @@ class Hub:
     ) -> str:
         """Sends a message to each subscriber of a topic. Returns its id once it is durable."""
         call = _calls.send(self.service, {"topic": topic}, message_type, content, options)
-        accepted = self._transport.run(call)
+        accepted = self._transport.send(call)
         return str(accepted["id"])
 
     def send_batch(
@@ -79,7 +80,7 @@ class Hub:
         """Sends up to 1,000 messages, all or none. Returns their ids once they are durable."""
         if not messages:
             return []
-        batch = self._transport.run(_calls.send_batch(self.service, messages, idempotency_key))
+        batch = self._transport.send(_calls.send_batch(self.service, messages, idempotency_key))
         return [accepted["id"] for accepted in batch["results"]]
 
     @overload
@@ -221,7 +222,7 @@ class Hub:
         `key` names the saga among those of this service, and is free again only once it is compensated.
         """
         call = _calls.start_saga(self.service, steps, timeout_seconds, on_end, tenant, key, idempotency_key)
-        saga = self._transport.run(call)
+        saga = self._transport.send(call)
         return str(saga["id"])
 
     def signal_saga(

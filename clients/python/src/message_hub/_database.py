@@ -94,21 +94,7 @@ class Database(ABC, Generic[ConnectionT]):
                 return result
 
             with self.transaction() as connection:
-                # The update locks the row against a concurrent repeat.
-                [(reply,)] = self._query(
-                    connection,
-                    "INSERT INTO hub_inbox (message_id) VALUES (?)"
-                    " ON CONFLICT (message_id) DO UPDATE SET reply = coalesce(hub_inbox.reply, '')"
-                    " RETURNING reply",
-                    message.id,
-                )
-                if reply == "":
-                    raise Reject(_COMMITTED_EARLY)
-                if reply is None:
-                    reply = encode_reply(message, call(connection, message))
-                    self._query(
-                        connection, "UPDATE hub_inbox SET reply = ? WHERE message_id = ?", reply, message.id
-                    )
+                reply = self._run_unless_handled(connection, message, partial(call, connection))
             return loads(reply)
 
         def run(message: Message) -> Any:
@@ -116,6 +102,32 @@ class Database(ABC, Generic[ConnectionT]):
 
         vars(run)[DATABASE_ATTRIBUTE] = self
         return run
+
+    def _run_unless_handled(
+        self, connection: ConnectionT, message: Message, handler: Callable[[Message], object]
+    ) -> str:
+        """Returns the reply. The end message of a saga has two rows: one for its id, and one for its key."""
+        new_rows = []
+        for name in filter(None, (message.id, message.idempotency_key)):
+            # The update locks the row against a concurrent repeat.
+            [(reply,)] = self._query(
+                connection,
+                "INSERT INTO hub_inbox (message_id) VALUES (?)"
+                " ON CONFLICT (message_id) DO UPDATE SET reply = coalesce(hub_inbox.reply, '')"
+                " RETURNING reply",
+                name,
+            )
+            if reply == "":
+                raise Reject(_COMMITTED_EARLY)
+            if reply is not None:
+                break
+            new_rows.append(name)
+        else:
+            reply = encode_reply(message, handler(message))
+
+        for name in new_rows:
+            self._query(connection, "UPDATE hub_inbox SET reply = ? WHERE message_id = ?", reply, name)
+        return str(reply)
 
     def prune(self, older_than: timedelta = RETENTION, *, hub: "Hub | None" = None) -> None:
         """Deletes old records, except prepared branches. The default outlasts the hub's dead letters.

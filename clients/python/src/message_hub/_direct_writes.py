@@ -1,4 +1,4 @@
-"""Warns of a write to the hub that a rollback does not undo, and that a retry repeats."""
+"""Warns of a write to the hub that a rollback does not undo, and that a retry can repeat."""
 
 from collections.abc import Mapping
 from urllib.parse import parse_qsl
@@ -38,7 +38,7 @@ def warn_in_transaction(target: str, body: object) -> None:
     write, cure = _WRITES[route]
     warn_once(
         f"{write} inside a database transaction, without a key. A rollback does not undo that, and a retry"
-        f" repeats it: {cure}"
+        f" can repeat it: {cure}"
     )
 
 

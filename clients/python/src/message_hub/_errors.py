@@ -13,6 +13,7 @@ NO_MESSAGE = "HUB-1201"
 MESSAGE_CONFLICT = "HUB-1203"
 KEY_IN_PROGRESS = "HUB-1205"
 BATCH_REFUSED = "HUB-1209"
+BATCH_INCOMPLETE = "HUB-1215"
 NO_TRANSACTION = "HUB-1601"
 TRANSACTION_FORGOTTEN = "HUB-1602"
 ROLLED_BACK = "HUB-1612"
@@ -84,6 +85,22 @@ class SagaStepCompensated(Exception):
         return f"the step {self.step} of the saga {self.saga_id} is compensated or refused already"
 
 
+class DroppedReplyError(Exception):
+    """The step's action has succeeded, but its saga has not kept the reply."""
+
+    def __init__(self, step: str) -> None:
+        super().__init__(step)
+        self.step = step
+
+    def __str__(self) -> str:
+        return f"the saga has not kept the reply of the step {self.step}"
+
+
+def is_partly_accepted(problem: Mapping[str, Any]) -> bool:
+    """Whether the hub has refused some messages of a batch, and stored the others."""
+    return problem.get("code") == BATCH_INCOMPLETE and any("code" not in one for one in problem["results"])
+
+
 def describe(problem: Mapping[str, Any]) -> str:
     """A problem as the text of an error."""
     detail = problem["detail"]
@@ -98,7 +115,9 @@ def describe(problem: Mapping[str, Any]) -> str:
         for vote in problem.get("votes", [])
         if (vote.get("reason") or "") not in detail
     ]
-    lines += [describe(result) for result in problem.get("results", []) if result["code"] != BATCH_REFUSED]
+    lines += [
+        describe(one) for one in problem.get("results", []) if one.get("code") not in (None, BATCH_REFUSED)
+    ]
     if "cure" in problem:
         lines.append(problem["cure"])
     return "\n  ".join(lines)

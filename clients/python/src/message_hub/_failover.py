@@ -12,10 +12,12 @@ from ._config import Config, TokenError
 from ._errors import (
     KEY_IN_PROGRESS,
     ROLLED_BACK,
+    HubError,
     NotAcceptedError,
     RolledBackError,
     UnknownOutcomeError,
     describe,
+    is_partly_accepted,
 )
 from ._json import dump_bytes, loads
 from ._tracing import inherited
@@ -56,6 +58,8 @@ class Failover:
         self._problem: dict[str, Any] = {}
         self._token_error: BaseException | None = None
         self.result: Any = None
+        # Whether an earlier request with the same key had made the result.
+        self.is_repeat = False
 
     @property
     def url(self) -> str:
@@ -89,6 +93,7 @@ class Failover:
             body = None
         if status == 204 or (response.is_success and isinstance(body, dict)):
             self.result = body
+            self.is_repeat = response.headers.get("Idempotent-Replayed") == "true"
             return None
 
         is_from_hub = isinstance(body, dict) and str(body.get("code")).startswith("HUB-")
@@ -100,7 +105,7 @@ class Failover:
             # A proxy does not know what the node did.
             or (status >= 500 and not (is_from_hub and status == 503))
         )
-        self._may_have_succeeded |= is_unknown
+        self._may_have_succeeded |= is_unknown or is_partly_accepted(self._problem)
         # An atomic batch gets 422 for a full backlog, too.
         is_backlog_full = status == 422 and "retry_after_ms" in self._problem
         if not is_unknown and not is_backlog_full and status not in (408, 429, 503):
@@ -154,6 +159,8 @@ class Failover:
         text = describe(self._problem)
         if self._problem.get("code") == ROLLED_BACK:
             return RolledBackError(text, self._problem)
+        if is_partly_accepted(self._problem):
+            return HubError(text, self._problem)
         # A refusal says nothing about an earlier attempt: the token may have expired in between.
         if self._may_have_succeeded and self._call.method != "GET":
             return UnknownOutcomeError(f"the outcome is unknown: {text}", self._problem, self._call.key)

@@ -17,9 +17,10 @@ from ._django_connections import close_broken_async_connections
 from ._exits import ForkBoundary
 from ._inbox import Inbox
 from ._message import Message, Retry
-from ._outcome import encode_reply, warn_of_long_saga_reply
+from ._outcome import encode_reply
 from ._runtime import PerProcess, background_loop, in_thread, run_in_loop, submit
 from ._saga_steps import record_compensation, refuse_if_compensated
+from ._send_keys import SendKeys
 from ._signatures import check_handler
 from ._tracing import consumer_span
 from ._unreadable import report_unreadable
@@ -73,13 +74,13 @@ class Handlers:
 
     def run(self, message: Message) -> Result:
         """Runs the handler in this thread, or an async one in the background loop."""
-        attempt = Attempt(message.id, message.attempt, self._timeout, self._reject_unreadable)
+        attempt = self._attempt(message)
         with consumer_span(message) as record:
             return record(self._run(self._find(message.type), message, attempt, None))
 
     def start(self, message: Message, loop: asyncio.AbstractEventLoop) -> tuple[Attempt, Future[Result]]:
         """Starts an async handler in `loop`, and any other in a thread. It can outlast its attempt."""
-        attempt = Attempt(message.id, message.attempt, self._timeout, self._reject_unreadable)
+        attempt = self._attempt(message)
         route = self._find(message.type)
 
         def run() -> Result:
@@ -94,6 +95,10 @@ class Handlers:
             return attempt, asyncio.run_coroutine_threadsafe(run_async(), loop)
         return attempt, submit(run)
 
+    def _attempt(self, message: Message) -> Attempt:
+        keys = SendKeys(message.target, str(message.idempotency_key or message.id), message.snoozes)
+        return Attempt(message.id, message.attempt, self._timeout, self._reject_unreadable, keys)
+
     def _observe(self, result: Result) -> Result:
         for observer in self.observers:
             observer(result)
@@ -104,7 +109,7 @@ class Handlers:
     ) -> Result:
         try:
             with self._exclusive(message, attempt):
-                if (reply := self._recall(message)) is not None:
+                if (reply := self._recall(message.id)) is not None:
                     return reply
 
                 for database, record in self._records_before(route, message):
@@ -113,14 +118,17 @@ class Handlers:
                     else:
                         record()
 
+                # Only now, because an action that is compensated since must be refused.
+                if (key := message.idempotency_key) and (reply := self._recall(key)) is not None:
+                    return reply
+
                 with ForkBoundary():
                     result = route.handler(message)
                 if inspect.iscoroutine(result):
                     result = run_in_loop(_supervise(result, attempt), loop or background_loop.get())
 
                 reply = encode_reply(message, attempt.interruption or result)
-                warn_of_long_saga_reply(message, reply)
-                self._record(message, reply)
+                self._record(message, attempt, reply)
                 return reply
         except BaseException as error:
             return error
@@ -128,11 +136,15 @@ class Handlers:
     async def _run_async(self, route: _Route, message: Message, attempt: Attempt) -> Result:
         try:
             with self._exclusive(message, attempt):
-                if (recalled := await in_thread(lambda: self._recall(message))) is not None:
+                if (recalled := await in_thread(lambda: self._recall(message.id))) is not None:
                     return recalled
 
                 for database, record in self._records_before(route, message):
                     await asyncio.wrap_future(database._submit(record, asyncio.get_running_loop()))
+
+                key = message.idempotency_key
+                if key and (recalled := await in_thread(lambda: self._recall(key))) is not None:
+                    return recalled
 
                 attempt.raise_if_aborted()
                 result = await _supervise(route.handler(message), attempt)
@@ -140,8 +152,7 @@ class Handlers:
                     return result
 
                 reply = encode_reply(message, attempt.interruption or result)
-                warn_of_long_saga_reply(message, reply)
-                await in_thread(lambda: self._record(message, reply))
+                await in_thread(lambda: self._record(message, attempt, reply))
                 return reply
         except Exception as error:
             return error
@@ -197,13 +208,15 @@ class Handlers:
             current_attempt.reset(token)
             attempt.end()
 
-    def _recall(self, message: Message) -> str | None:
-        reply = self._inbox.get(message.id)
+    def _recall(self, key: str) -> str | None:
+        reply = self._inbox.get(key)
         return reply.decode() if isinstance(reply, bytes) else reply
 
-    def _record(self, message: Message, reply: str) -> None:
+    def _record(self, message: Message, attempt: Attempt, reply: str) -> None:
         try:
             self._inbox.set(message.id, reply)
+            if message.idempotency_key and not attempt.has_step_record:
+                self._inbox.set(message.idempotency_key, reply)
         except Exception:
             # The work is done. A failed attempt would make the hub ask for it again.
             logger.exception("the inbox did not record the message %s", message.id)

@@ -10,7 +10,7 @@ from ._runtime import PerProcess
 
 
 class Inbox(Protocol):
-    """Maps the id of each handled message to its reply. Several threads use it."""
+    """Maps the id of each handled message, and its `idempotency_key`, to its reply. Threads share it."""
 
     def get(self, message_id: str, /) -> str | bytes | None: ...
 

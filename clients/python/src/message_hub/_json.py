@@ -15,6 +15,8 @@ from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from ._saga_replies import Replies
+
 _SECRET_MASK = "**********"
 
 
@@ -61,6 +63,8 @@ def _encode(value: object) -> object:
         return value.isoformat()
     if isinstance(value, Enum):
         return value.value
+    if isinstance(value, Replies):
+        return dict(value)
     if serializer := getattr(type(value), "__pydantic_serializer__", None):
         return _encode_model(value, serializer)
     if is_dataclass(value) and not isinstance(value, type):

@@ -9,6 +9,7 @@ from typing import Any, Generic, Literal
 from typing_extensions import TypeVar
 
 from ._attempt import AbortedError, attempts
+from ._saga_replies import dropped_at_end, guard_end, guard_replies
 
 ContentT = TypeVar("ContentT", default=Any)
 
@@ -18,7 +19,8 @@ class SagaContext:
     """The step of a saga that a message does or undoes.
 
     `replies` has those of the actions, and `signals` the values of the signals, both by step. `waits` says
-    whether this step waits for a signal.
+    whether this step waits for a signal. Reading the reply of a step in `dropped_replies` raises
+    `DroppedReplyError`.
     """
 
     id: str
@@ -27,6 +29,10 @@ class SagaContext:
     replies: dict[str, Any]
     signals: dict[str, Any] = field(default_factory=dict)
     waits: bool = False
+    dropped_replies: list[str] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "replies", guard_replies(self.replies, self.dropped_replies))
 
 
 @dataclass(frozen=True)
@@ -42,6 +48,8 @@ class Message(Generic[ContentT]):
     """A delivered message. Each attempt has the same `id`.
 
     A handler that takes a `Message[Model]` gets a content that Pydantic has validated.
+    The steps and the end message of a saga have an `idempotency_key`, which stays the same even if a restored
+    hub sends them under another `id`.
     """
 
     id: str
@@ -60,6 +68,8 @@ class Message(Generic[ContentT]):
     tracestate: str | None = None
     target: str | None = None
     tenant: str | None = None
+    idempotency_key: str | None = None
+    snoozes: int = 0
 
     def raise_if_aborted(self) -> None:
         """Stops a long handler that has timed out, was cut off by a shutdown, or has lost its lease.
@@ -133,10 +143,11 @@ class Reject(Exception):
 
 def from_envelope(envelope: Mapping[str, Any]) -> Message:
     saga, schedule = envelope.get("saga"), envelope.get("schedule")
+    content, key = envelope["content"], envelope.get("idempotency_key")
     return Message(
         id=envelope["id"],
         type=envelope["message_type"],
-        content=envelope["content"],
+        content=guard_end(content, dropped_at_end(content)),
         sender=envelope["sender_service"],
         metadata=envelope["metadata"],
         created_at=parse_time(envelope["created_at"]),
@@ -148,6 +159,8 @@ def from_envelope(envelope: Mapping[str, Any]) -> Message:
         tracestate=envelope.get("tracestate"),
         target=envelope.get("target_service"),
         tenant=envelope.get("tenant"),
+        idempotency_key=None if key == envelope["id"] else key,
+        snoozes=envelope.get("snoozes", 0),
         saga=_saga_context(saga) if saga else None,
         schedule=ScheduleRun(schedule["name"], parse_time(schedule["scheduled_at"])) if schedule else None,
     )
@@ -161,6 +174,7 @@ def _saga_context(saga: Mapping[str, Any]) -> SagaContext:
         replies=saga["replies"],
         signals=saga.get("signals", {}),
         waits=saga.get("waits", False),
+        dropped_replies=saga.get("dropped_replies", []),
     )
 
 

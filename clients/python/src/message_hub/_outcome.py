@@ -21,8 +21,6 @@ NO_REPLY = "null"
 DROPPED_REPLY = '{"hub_reply_dropped":true}'
 
 _MAX_REPLY_BYTES = 64 << 10
-_MAX_SAGA_REPLY_BYTES = 4096
-_NULL_REPLY = "later steps and the end message get null"
 _MAX_REASON_CHARS = 1024
 _MAX_DELAY_SECONDS = 43_200
 
@@ -117,22 +115,5 @@ def encode_reply(message: Message, result: object, max_bytes: float = _MAX_REPLY
     except (TypeError, ValueError, RecursionError) as error:
         cause = str(error)
 
-    if _is_action(message):
-        cause += f"; {_NULL_REPLY}"
     logger.warning("%s is done, but its reply is dropped: %s", message.id, cause)
-    return NO_REPLY if message.saga else DROPPED_REPLY
-
-
-def warn_of_long_saga_reply(message: Message, reply: str) -> None:
-    if _is_action(message) and (size := len(reply.encode())) > _MAX_SAGA_REPLY_BYTES:
-        logger.warning(
-            "%s is done, but its reply has %d bytes, and a saga keeps at most %d: %s",
-            message.id,
-            size,
-            _MAX_SAGA_REPLY_BYTES,
-            _NULL_REPLY,
-        )
-
-
-def _is_action(message: Message) -> bool:
-    return message.saga is not None and message.saga.phase == "action"
+    return DROPPED_REPLY

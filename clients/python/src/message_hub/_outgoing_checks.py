@@ -5,6 +5,7 @@ The checks read the row's JSON, in which a `UUID` or an enum has become a string
 
 import re
 from collections.abc import Collection
+from itertools import takewhile
 from typing import Any
 
 from ._calls import MessageOptions
@@ -107,6 +108,24 @@ def _check_steps(steps: object) -> None:
             )
         if (is_after_pivot or step.get("pivot")) and step.get("wait"):
             raise ValueError(f"{prefix}wait is not allowed: the pivot and later steps cannot wait")
+
+    _check_pivot(steps)
+
+
+def _check_pivot(steps: list[dict[str, Any]]) -> None:
+    """Without a named pivot, the hub takes the only action after the last compensation or wait."""
+    if any(step.get("pivot") for step in steps) or not any(step.get("compensation") for step in steps):
+        return
+
+    last = list(
+        takewhile(lambda step: not step.get("compensation") and not step.get("wait"), reversed(steps))
+    )
+    if len(last) > 1 and any(step.get("pivot") is None for step in last):
+        names = ", ".join(step["name"] for step in reversed(last))
+        raise ValueError(
+            f"the pivot is ambiguous among {names}: set `pivot` to True for the first that cannot be undone,"
+            " or to False for all of them"
+        )
 
 
 def _check_parts(step: dict[str, Any], prefix: str) -> None:

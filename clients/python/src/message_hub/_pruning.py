@@ -22,6 +22,8 @@ TABLES = {
 }
 
 _BATCH_SIZE = 500
+# The row of an end message's key names no message, so one sample is not enough.
+_SAMPLES = 10
 _CLOCK_SKEW = timedelta(days=1)
 
 
@@ -87,8 +89,9 @@ class Pruner:
 
         # The hub also responds with 404 to a token that may not see a message.
         role = "target_service" if table == "hub_inbox" else "sender_service"
-        [(newest,)] = self._execute(f"SELECT message_id FROM {table} ORDER BY updated_at DESC LIMIT 1")
-        if self._read(path("messages", newest), NO_MESSAGE).get(role) != self._service:
+        newest = self._execute(f"SELECT message_id FROM {table} ORDER BY updated_at DESC LIMIT {_SAMPLES}")
+        samples = (self._read(path("messages", message_id), NO_MESSAGE) for (message_id,) in newest)
+        if not any(sample.get(role) == self._service for sample in samples):
             return None
 
         # Usually, the hub has no message of that age, which saves a call for each row.

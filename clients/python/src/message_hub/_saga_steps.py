@@ -10,9 +10,10 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from ._attempt import current_attempt
 from ._json import loads
 from ._message import Message, Reject, SagaContext
-from ._outcome import encode_reply, require_done
+from ._outcome import DROPPED_REPLY, encode_reply, require_done
 from ._scope import enclosing_scope, warning_of_undone_joins
 from ._warnings import warn_once
 
@@ -42,6 +43,9 @@ def run_step(
     handler: Callable[[Message], object],
 ) -> object:
     """Runs the handler, if the step's state asks for it. Returns the reply, or the `Reject` of an action."""
+    if attempt := current_attempt.get():
+        attempt.has_step_record = True
+
     query = partial(database._query, connection)
     key = (saga.id, saga.step)
     [(state, reply)] = query(_LOCK, *key)
@@ -72,9 +76,7 @@ def run_step(
             require_done(handler(message))
             state = "compensated"
         case "done", "compensation":
-            # The hub lacks this reply if the action's response was lost.
-            replies = saga.replies | {saga.step: loads(reply)}
-            require_done(handler(replace(message, saga=replace(saga, replies=replies))))
+            require_done(handler(replace(message, saga=_with_own_reply(saga, reply))))
             state = "compensated"
     query(_UPDATE, state, reply, *key)
 
@@ -83,6 +85,14 @@ def run_step(
     if state == "done":
         return loads(reply)
     return Reject(reply if state == "refused" else _COMPENSATED)
+
+
+def _with_own_reply(saga: SagaContext, reply: str) -> SagaContext:
+    """The hub lacks this reply if the action's response was lost, or too long."""
+    dropped = [step for step in saga.dropped_replies if step != saga.step]
+    if reply == DROPPED_REPLY:
+        dropped.append(saga.step)
+    return replace(saga, replies=saga.replies | {saga.step: loads(reply)}, dropped_replies=dropped)
 
 
 def record_signal(execute: Execute, saga_id: str, step: str) -> bool:

@@ -11,6 +11,10 @@ from ._message import Message
 
 T = TypeVar("T")
 
+# No real tenant has a control character.
+NO_TENANT = "\0no tenant"
+"""As the `tenant` of a handler's send: it has none, instead of that of the handled message."""
+
 
 class Inherited(NamedTuple):
     """It travels beside the body, so that a repeat in another trace is still a repeat."""
@@ -64,15 +68,12 @@ def inherited() -> Inherited:
 
 
 def with_tenant(body: Mapping[str, Any]) -> dict[str, Any]:
-    """The body of a message or saga, with its own tenant or else that of the handled message.
-
-    The hub ignores this field when it compares a repeat. One before 0.5 refuses it, even as null.
-    """
+    """The body of a message or saga, with its own tenant or else that of the handled message."""
     fields = dict(body)
     tenant = fields.pop("tenant", None)
     if tenant is None:
         tenant = _received_tenant.get()
-    return fields if tenant is None else fields | {"tenant": tenant}
+    return fields if tenant in (None, NO_TENANT) else fields | {"tenant": tenant}
 
 
 def producer_span(destination: str | None, message_type: str | None) -> AbstractContextManager[_Recorder]:

@@ -11,6 +11,7 @@ import httpx
 from ._calls import Call
 from ._config import Config, TokenError
 from ._failover import Failover
+from ._handler_sends import Send
 from ._proxies import proxy_for
 from ._runtime import PerProcess
 from ._tracing import producer_span
@@ -54,9 +55,19 @@ class Transport:
 
     def run(self, call: Call) -> Any:
         with producer_span(call.destination, call.message_type) as record:
-            return record(self._run(call))
+            return record(self._run(call).result)
 
-    def _run(self, call: Call) -> Any:
+    def send(self, call: Call) -> Any:
+        """Like `run`, for a call that the retry of a handler must not double."""
+        send = Send(call)
+        with producer_span(call.destination, call.message_type) as record:
+            while True:
+                with send.next_call() as keyed:
+                    done = self._run(keyed)
+                if send.is_done(done.result, done.is_repeat):
+                    return record(done.result)
+
+    def _run(self, call: Call) -> Failover:
         failover = Failover(self._config, call)
         clients = self._clients.get()
         while True:
@@ -65,7 +76,7 @@ class Transport:
             except (httpx.RequestError, TokenError) as error:
                 delay = failover.on_error(error)
             if delay is None:
-                return failover.result
+                return failover
             time.sleep(delay)
 
     def close(self) -> None:
@@ -83,9 +94,19 @@ class AsyncTransport:
 
     async def run(self, call: Call) -> Any:
         with producer_span(call.destination, call.message_type) as record:
-            return record(await self._run(call))
+            return record((await self._run(call)).result)
 
-    async def _run(self, call: Call) -> Any:
+    async def send(self, call: Call) -> Any:
+        """Like `Transport.send`."""
+        send = Send(call)
+        with producer_span(call.destination, call.message_type) as record:
+            while True:
+                with send.next_call() as keyed:
+                    done = await self._run(keyed)
+                if send.is_done(done.result, done.is_repeat):
+                    return record(done.result)
+
+    async def _run(self, call: Call) -> Failover:
         failover = Failover(self._config, call)
         clients = self._clients()
         while True:
@@ -94,7 +115,7 @@ class AsyncTransport:
             except (httpx.RequestError, TokenError) as error:
                 delay = failover.on_error(error)
             if delay is None:
-                return failover.result
+                return failover
             await asyncio.sleep(delay)
 
     async def aclose(self) -> None:

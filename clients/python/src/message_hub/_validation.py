@@ -12,6 +12,7 @@ from . import types
 from ._aliases import AliasReader
 from ._json import dumps
 from ._message import Message
+from ._saga_replies import dropped_at_end, guard_end, unguard_end
 from ._signatures import content_type
 from ._unreadable import report_unreadable
 
@@ -71,9 +72,10 @@ def content_parser(handler: Callable[..., object]) -> Callable[[Message], Messag
 
     def parse(message: Message) -> Message:
         try:
-            return replace(message, content=validate(message.content))
+            content = validate(unguard_end(message.content))
         except InvalidError as error:
             raise report_unreadable(message, "content", f"the content is invalid: {error}") from None
+        return replace(message, content=guard_end(content, dropped_at_end(message.content)))
 
     return parse
 

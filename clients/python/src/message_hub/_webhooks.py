@@ -49,7 +49,7 @@ class Verifier:
         # Content cannot pass for an envelope: its sender did not know the id.
         if not isinstance(envelope, dict) or envelope.get("id") != signed_id:
             raise WebhookVerificationError("Missing Hub-Signature")
-        return from_envelope({name: headers.get(name) for name in ("traceparent", "tracestate")} | envelope)
+        return from_envelope(_header_fields(headers) | envelope)
 
     def _verify(self, headers: dict[str, str], payload: bytes) -> None:
         for webhook in self._webhooks:
@@ -59,6 +59,14 @@ class Verifier:
             except WebhookVerificationError:
                 if webhook is self._webhooks[-1]:
                     raise
+
+
+def _header_fields(headers: dict[str, str]) -> dict[str, Any]:
+    return {
+        "traceparent": headers.get("traceparent"),
+        "tracestate": headers.get("tracestate"),
+        "snoozes": int(headers.get("hub-snoozes", 0)),
+    }
 
 
 def _branch_call(signed_id: str, headers: dict[str, str], body: dict[str, Any]) -> BranchCall:
@@ -82,6 +90,8 @@ def _cloud_event(headers: dict[str, str], content: object) -> dict[str, Any]:
         "attempt": int(event["attempt"]),
         "ordering_key": event.get("orderingkey"),
         "tenant": event.get("tenant"),
+        # A service can ask for it in quotes.
+        "idempotency_key": headers.get("idempotency-key", "").strip('"') or None,
         "topic": event.get("topic"),
         "publication_id": event.get("publicationid"),
         "schedule": {"name": event["schedule"], "scheduled_at": event["scheduledat"]}

@@ -42,8 +42,9 @@ test("pruning keeps what a dead letter or an open saga needs, and everything whi
   await server.waitUntilIdle();
   const openSaga = await saga("open");
 
+  // The hub does not know the newest row, as with the key of an end message.
   await query(
-    `INSERT INTO hub_inbox (message_id, updated_at) VALUES ('${done}', '2021-01-01'), ('${dead}', ${OLD}), ('${randomUUID()}', ${OLD})`,
+    `INSERT INTO hub_inbox (message_id, updated_at) VALUES ('${done}', '2021-01-01'), ('${dead}', ${OLD}), ('${randomUUID()}', '2022-01-01')`,
   );
   for (const id of [endedSaga, openSaga])
     await query(`INSERT INTO hub_saga_step VALUES (${OLD}, '${id}', 'a', 'done', 'null')`);

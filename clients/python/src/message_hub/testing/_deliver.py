@@ -14,13 +14,15 @@ from .._json import dumps, loads
 from .._message import Message, SagaContext, ScheduleRun, parse_time
 from .._outcome import DROPPED_REPLY
 from .._receiver import Receiver
+from .._saga_replies import dropped_at_end, guard_end
 
 
 def deliver(receiver: Receiver, message_type: str, content: object, **fields: Any) -> Any:
     """Runs the handler in this thread. Returns its reply as a caller gets it, or raises its exception.
 
     `fields` are those of `Message`, such as `id` for a repeat. `saga` and `schedule` can be dicts.
-    That of `saga` needs `id` and `step`, and can have `phase`, `replies`, `signals` and `waits`.
+    That of `saga` needs `id` and `step`, and can have `phase`, `replies`, `dropped_replies`, `signals` and
+    `waits`.
     An unreadable message raises `Retry` in a saga, and otherwise `Reject`.
     """
     with without_persistent_connections():
@@ -36,10 +38,11 @@ async def deliver_async(receiver: Receiver, message_type: str, content: object, 
 
 
 def _message(message_type: str, content: object, fields: dict[str, Any]) -> Message:
+    content = loads(dumps(content))
     message = Message(
         id=str(uuid.uuid4()),
         type=message_type,
-        content=loads(dumps(content)),
+        content=guard_end(content, dropped_at_end(content)),
         sender="test",
         metadata={},
         created_at=datetime.now(timezone.utc),

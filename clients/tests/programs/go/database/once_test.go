@@ -109,7 +109,7 @@ func TestACompensationGetsAReplyThatIsTooLongForTheHub(t *testing.T) {
 			return addEffect(tx, fmt.Sprint(len(message.Saga.Replies["pay"])))
 		})
 
-		s.wantResponse(action(), "204")
+		s.wantResponse(action(), "200 \xff")
 		s.wantResponse(compensation(), "204")
 
 		s.want(effects, "70002")

@@ -26,7 +26,7 @@ func effect(ctx context.Context, tx *sql.Tx, format string, values ...any) error
 	return err
 }
 
-func once(ctx context.Context, message messagehub.Message[string], tx *sql.Tx) (int, error) {
+func once(ctx context.Context, message messagehub.Message[any], tx *sql.Tx) (int, error) {
 	if err := effect(ctx, tx, "once"); err != nil {
 		return 0, err
 	}

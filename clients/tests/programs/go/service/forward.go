@@ -13,6 +13,9 @@ type forwarding struct{ Target, Tenant string }
 func addForwarders(receiver *messagehub.Receiver, hub *messagehub.Client, db *sql.DB) {
 	messagehub.Handle(receiver, "forward", func(ctx context.Context, message messagehub.Message[forwarding]) error {
 		target, tenant := message.Content.Target, messagehub.WithTenant(message.Content.Tenant)
+		if message.Content.Tenant == "NO_TENANT" {
+			tenant = messagehub.NoTenant()
+		}
 		return errors.Join(forwardDirectly(ctx, hub, target, tenant), forwardByTable(ctx, db, target, tenant))
 	})
 

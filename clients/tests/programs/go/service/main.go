@@ -37,6 +37,7 @@ func main() {
 	addHandlers(receiver)
 	addDatabaseHandlers(receiver)
 	addForwarders(receiver, hub, db)
+	addScripts(receiver, hub)
 
 	if os.Args[1] == "push" {
 		listener := must(net.Listen("tcp", "127.0.0.1:0"))

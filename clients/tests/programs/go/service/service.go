@@ -28,6 +28,7 @@ func addHandlers(receiver *messagehub.Receiver) {
 
 	messagehub.HandleRequest(receiver, "describe*", describe)
 	messagehub.HandleRequest(receiver, "echo", echo)
+	messagehub.HandleRequest(receiver, "read-reply", readReply)
 	messagehub.HandleRequest(receiver, "fail-once", failOnce)
 	messagehub.Handle(receiver, "job", job)
 	messagehub.Handle(receiver, "detached-job", func(ctx context.Context, message messagehub.Message[string]) error {
@@ -53,6 +54,11 @@ func describe(_ context.Context, message messagehub.Message[any]) (description, 
 
 func echo(_ context.Context, message messagehub.Message[any]) (any, error) {
 	return message.Content, nil
+}
+
+func readReply(_ context.Context, message messagehub.Message[string]) (reply any, err error) {
+	err = message.Saga.Reply(message.Content, &reply)
+	return reply, err
 }
 
 func failOnce(_ context.Context, message messagehub.Message[string]) (int, error) {

@@ -1,0 +1,126 @@
+// Which calls of a handler share a key with those of its retry.
+
+import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
+import { randomUUID } from "node:crypto";
+import { after, test } from "node:test";
+
+import { Hub, HubError, NotAcceptedError, Receiver, Retry, UnknownOutcomeError } from "message-hub";
+import { deliver, HubServer } from "message-hub/testing";
+
+import { pullService, recordingLogger } from "./support.mjs";
+
+const server = await HubServer.start();
+after(() => server.close());
+
+async function newService() {
+  const hub = await pullService(server, `s${randomUUID()}`);
+  return {
+    hub,
+    send: (options, client = hub) => client.send(hub.service, "t", 1, options),
+    sent: async () => (await hub.call("GET", `/messages?target_service=${hub.service}`)).items.length,
+  };
+}
+
+/** Runs each function in an attempt of the same message, which then fails. */
+async function failAfter(runs, options = {}) {
+  const id = randomUUID();
+  for (const run of runs) {
+    const receiver = new Receiver({ logger: recordingLogger(), ...options }).on("t", async () => {
+      await run();
+      throw new Retry();
+    });
+    await assert.rejects(deliver(receiver, "t", null, { id }), Retry);
+  }
+}
+
+test("a call that the handler tries again keeps its key", async () => {
+  const { hub, send, sent } = await newService();
+  const refused = new Hub({ service: hub.service, url: server.url, token: "wrong" });
+
+  await failAfter([() => assert.rejects(send({}, refused), NotAcceptedError).then(() => send()), send]);
+  assert.equal(await sent(), 1);
+});
+
+test("a send after a repeat with the key of an error is another message", async (t) => {
+  const { send, sent } = await newService();
+
+  async function sendTwo() {
+    const controller = new AbortController();
+    const lost = t.mock.method(globalThis, "fetch", () => {
+      controller.abort();
+      throw new Error("no response");
+    });
+    const error = await send({ signal: controller.signal }).catch((error) => error);
+    lost.mock.restore();
+
+    assert.ok(error instanceof UnknownOutcomeError);
+    await send({ idempotencyKey: error.idempotencyKey });
+    await send();
+  }
+
+  await failAfter([sendTwo, sendTwo]);
+  assert.equal(await sent(), 2);
+});
+
+test("held messages, transactions and sends with a new key are sent by each attempt", async () => {
+  const { hub, send, sent } = await newService();
+
+  async function sendThree() {
+    await send({ idempotencyKey: randomUUID() });
+    await hub.transaction((transaction) => transaction.send(hub.service, "t", 1));
+    await hub.outbox((outbox) => {
+      outbox.send(hub.service, "t", 1);
+      return outbox.hold();
+    });
+  }
+
+  await failAfter([sendThree, sendThree]);
+  assert.equal(await sent(), 6);
+});
+
+test("code that outlasts its handler has random keys, unless that has timed out", async () => {
+  for (const [handlerTimeoutMs, expected] of [
+    [undefined, 2],
+    [50, 1],
+  ]) {
+    const { send, sent } = await newService();
+    const contexts = [];
+    const leaveContext = () => {
+      contexts.push(AsyncLocalStorage.snapshot());
+      return handlerTimeoutMs && new Promise(() => {});
+    };
+
+    await failAfter([leaveContext, leaveContext], { handlerTimeoutMs });
+    for (const runInContext of contexts) await runInContext(send);
+    assert.equal(await sent(), expected);
+  }
+});
+
+test("every digit of a large integer counts, and is sent", async (t) => {
+  const { hub } = await newService();
+  const start = (digits) => () => {
+    const action = { message_type: "t", content: JSON.rawJSON(digits) };
+    return hub.startSaga([{ name: "a", target_service: hub.service, action }]);
+  };
+  const requests = t.mock.method(globalThis, "fetch");
+
+  await failAfter([start("9007199254740992"), start("9007199254740993")]);
+  const [first, second] = requests.mock.calls.map((call) => call.arguments[1]);
+  assert.match(second.body, /9007199254740993/);
+  assert.notEqual(first.headers["idempotency-key"], second.headers["idempotency-key"]);
+});
+
+test("a batch of which some messages are accepted does not count as not accepted", async () => {
+  const { hub, sent } = await newService();
+  const message = { sender_service: hub.service, target_service: hub.service, message_type: "t", content: 1 };
+  const refused = { ...message, priority: 10 };
+
+  await assert.rejects(hub.call("POST", "/messages/batch", { messages: [refused] }), NotAcceptedError);
+  await assert.rejects(hub.call("POST", "/messages/batch", { messages: [message, refused] }), {
+    constructor: HubError,
+    code: "HUB-1215",
+    message: /priority/,
+  });
+  assert.equal(await sent(), 1);
+});
