@@ -27,7 +27,8 @@ COMMANDS = {
 }
 # No constraint on `order_id`, so that work which is done twice shows as two rows.
 TABLES = {
-    "orders": "orders (id INT PRIMARY KEY, status TEXT, parcel INT, reason TEXT)",
+    "orders": "orders (id INT PRIMARY KEY, status TEXT, parcel INT, reason TEXT);"
+    " CREATE TABLE requests (id TEXT PRIMARY KEY)",
     "payments": "ledger (id SERIAL PRIMARY KEY, order_id INT, kind TEXT, amount INT, payment TEXT,"
     " UNIQUE (payment, kind))",
     "shipping": "parcels (id SERIAL PRIMARY KEY, order_id INT, payment TEXT)",

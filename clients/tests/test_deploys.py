@@ -91,7 +91,7 @@ def roll_back(shop):
 
 
 def release_wrong_schemas(shop):
-    """Workers cannot read the steps before, at and after the pivot, until a fix is deployed."""
+    """Workers cannot read the first step, the pivot and the invoice, until a fix is deployed."""
     deploy(shop, "shipping", "wrong-schema")
     paid = place_batch(shop)
     wait_for_response(shop, paid, "parcel.ship", "postcode")
@@ -104,6 +104,11 @@ def release_wrong_schemas(shop):
     deploy(shop, "shipping", "stable")
     wait_for_response(shop, paid, "invoice.issue", "currency")
     deploy(shop, "payments", "stable")
+
+    # The hub retries only the steps by itself.
+    for message in shop.hub.call("GET", "/dead-letters?limit=500")["items"]:
+        if message["message_type"] in ("invoice.issue", "fee.book"):
+            shop.server.run("dead-letters", "replay", message["id"])
 
 
 def deploy(shop, service, release):
@@ -145,6 +150,7 @@ def assert_ledgers_agree(shop):
 
     kinds = {None: ["charge", "invoice"], "out of stock": ["charge", "refund"], "card declined": []}
     expected = [(order.id, kind, order.price) for order in shop.orders for kind in kinds[order.refusal]]
+    expected += [(order.id, "fee", order.price) for order in shop.orders]
     expected += [(order.id, "forecast", order.price) for order in shop.orders if order.is_express]
     assert sorted(shop.query("payments", "SELECT order_id, kind, amount FROM ledger")) == sorted(expected)
 

@@ -8,6 +8,7 @@ import os
 import uvicorn
 from fastapi import FastAPI
 from pydantic import BaseModel
+from sqlalchemy.dialects.postgresql import insert
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
@@ -38,6 +39,12 @@ class Order(Base):
     reason: Mapped[str | None]
 
 
+class Request(Base):
+    __tablename__ = "requests"
+
+    id: Mapped[str] = mapped_column(primary_key=True)
+
+
 class Checkout(BaseModel):
     id: int
     price: int
@@ -59,8 +66,7 @@ def steps(checkout: Checkout, metadata: dict[str, str]) -> list[SagaStepInput]:
     ship = message("parcel.express" if IS_EXPRESS else "parcel.ship")
     return [
         {"name": "pay", "target_service": "payments", "action": charge, "compensation": refund},
-        {"name": "ship", "target_service": "shipping", "action": ship, "pivot": True},
-        {"name": "invoice", "target_service": "payments", "action": message("invoice.issue")},
+        {"name": "ship", "target_service": "shipping", "action": ship},
     ]
 
 
@@ -89,19 +95,22 @@ def provider_steps(checkout: ProviderCheckout) -> list[SagaStepInput]:
             "wait": {"timeout_seconds": checkout.pay_within_seconds},
         },
         {"name": "approve", "wait": {"timeout_seconds": 3 * 86400}},
-        {"name": "ship", "target_service": "shipping", "action": message("parcel.ship"), "pivot": True},
-        {"name": "invoice", "target_service": "payments", "action": message("invoice.issue")},
+        {"name": "ship", "target_service": "shipping", "action": message("parcel.ship")},
     ]
 
 
 @app.post("/checkouts")
 async def check_out(checkout: ProviderCheckout, click: int = 0) -> None:
     async with sessions.begin() as session:
+        # The customer repeats a request whose response was lost.
+        request = insert(Request).values(id=f"{checkout.request_id}-{click}").on_conflict_do_nothing()
+        if not await session.scalar(request.returning(Request.id)):
+            return
+
         await session.merge(Order(id=checkout.id))
         outgoing(session).start_saga(
             provider_steps(checkout),
             key=f"order-{checkout.id}",
-            idempotency_key=f"{checkout.request_id}-{click}",
             on_end={"message_type": "checkout.ended", "context": checkout.id},
         )
 
@@ -132,8 +141,7 @@ async def close(message: Message[SagaEnd], session: AsyncSession) -> None:
     if end["status"] == "completed":
         order.status = "shipped"
         order.parcel = end["replies"]["ship"]["parcel"]
-    # The end of a first checkout may arrive after that of the second.
-    elif order.status != "shipped":
+    else:
         order.status = "cancelled"
         # A pushed step rejects with a JSON body, and a pulled one with the text of its nack.
         reason = end["rejection"] or end["cause"]

@@ -35,7 +35,8 @@ settings.configure(
 django.setup()
 
 database = DjangoDatabase()
-receiver = Receiver(hub=Hub("payments"), secret=os.environ["SECRET"], database=database)
+hub = Hub("payments")
+receiver = Receiver(hub=hub, secret=os.environ["SECRET"], database=database)
 provider = httpx.Client(base_url=os.environ["PROVIDER"], timeout=60)
 
 
@@ -79,9 +80,16 @@ def book(kind: str, order: Order) -> None:
 @receiver.on("card.charge")
 @database.once
 def charge(message: Message[Order], connection: BaseDatabaseWrapper) -> None:
+    hub.send("payments", "fee.book", message.content)
     if message.content.card == "expired":
         raise Reject("card declined")
     book("charge", message.content)
+
+
+@receiver.on("fee.book")
+@database.once
+def fee(message: Message[Order], connection: BaseDatabaseWrapper) -> None:
+    book("fee", message.content)
 
 
 @receiver.on("card.refund")

@@ -32,7 +32,9 @@ func main() {
 	config := messagehub.ReceiverConfig{Secrets: []string{os.Getenv("SECRET")}, Database: database}
 	receiver := must(messagehub.NewReceiver(config))
 
-	messagehub.HandleOnce(receiver, "card.charge", charge)
+	hub := must(messagehub.NewClient(messagehub.Config{Service: "payments"}))
+	messagehub.HandleOnce(receiver, "card.charge", charging(hub))
+	messagehub.HandleOnce(receiver, "fee.book", booking("fee"))
 	messagehub.HandleOnce(receiver, "card.refund", booking("refund"))
 	messagehub.HandleOnce(receiver, "invoice.issue", booking("invoice"))
 	if release == "express" {
@@ -55,7 +57,6 @@ func main() {
 	fmt.Printf("running on http://%s\n", listener.Addr())
 
 	if os.Getenv("MODE") == "pull" {
-		hub := must(messagehub.NewClient(messagehub.Config{Service: "payments"}))
 		check(hub.Consume(ctx, receiver, messagehub.ConsumerConfig{Lease: 3 * time.Second}))
 	}
 	<-ctx.Done()
@@ -83,15 +84,20 @@ func booking(kind string) func(context.Context, messagehub.Message[order], *sql.
 	}
 }
 
-// charge books first, so that its rejection has something to roll back.
-func charge(ctx context.Context, message messagehub.Message[order], tx *sql.Tx) error {
-	if err := booking("charge")(ctx, message, tx); err != nil {
-		return err
+// charging books before it checks the card, so that its rejection has something to roll back.
+func charging(hub *messagehub.Client) func(context.Context, messagehub.Message[order], *sql.Tx) error {
+	return func(ctx context.Context, message messagehub.Message[order], tx *sql.Tx) error {
+		if _, err := hub.Send(ctx, "payments", "fee.book", message.Content); err != nil {
+			return err
+		}
+		if err := booking("charge")(ctx, message, tx); err != nil {
+			return err
+		}
+		if message.Content.Card == "expired" {
+			return messagehub.Reject("card declined")
+		}
+		return nil
 	}
-	if message.Content.Card == "expired" {
-		return messagehub.Reject("card declined")
-	}
-	return nil
 }
 
 func check(err error) {
