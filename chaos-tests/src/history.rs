@@ -58,6 +58,10 @@ pub enum Event {
     Answered { attempt: Attempt, answer: Answer },
     /// A consumer has got or extended a lease of this many seconds, with a request that began at `asked_at`.
     Leased { attempt: Attempt, asked_at: Time, seconds: u64, extended: bool },
+    /// A request for leases that began at `asked_at` has ended without a response, or with 504.
+    ReceiveLost { target: String, asked_at: Time },
+    /// The record of a pulled message shows that this lease has expired.
+    LeaseExpired { attempt: Attempt },
     /// The hub has confirmed a consumer's ack.
     Acked { attempt: Attempt },
     /// The hub has confirmed a consumer's snooze of this many seconds, whose request began at `asked_at`.

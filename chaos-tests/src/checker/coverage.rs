@@ -12,10 +12,11 @@ use crate::history::{
 
 type Sign = fn(&Event) -> bool;
 
-const OUTCOMES: [(&str, Sign); 29] = [
+const OUTCOMES: [(&str, Sign); 30] = [
     ("a withdrawal", |event| matches!(event, Event::Withdrawn { outcome: Withdrawal::Certain, .. })),
     ("a retry", |event| matches!(event, Event::Arrived { attempt, .. } if attempt.number > 1)),
     ("a second lease", |event| matches!(event, Event::Leased { attempt, .. } if attempt.number > 1)),
+    ("an expired lease", |event| matches!(event, Event::LeaseExpired { .. })),
     ("an extension", |event| matches!(event, Event::Leased { extended: true, .. })),
     ("a snooze", |event| matches!(event, Event::Answered { answer: Answer::Snoozed, .. })),
     ("a confirmed snooze", |event| matches!(event, Event::Snoozed { .. })),

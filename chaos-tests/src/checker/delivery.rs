@@ -42,6 +42,15 @@ mod tests {
     }
 
     #[test]
+    fn a_copy_that_is_deleted_as_a_dead_letter_is_lost() {
+        let dead = Script::default().accept(message("a", Work::Publication)).deliver("a", Answer::Rejected);
+        let drained = Event::Drained { open: Vec::new() };
+
+        dead.clone().then(drained.clone()).fails(check, "not delivered to target");
+        dead.deliver("a", Answer::Done).then(drained).passes(check);
+    }
+
+    #[test]
     fn a_message_may_be_missing_after_an_unknown_outcome() {
         Script::default().then(Event::Sent(message("a", Work::Impatient))).passes(check);
         Script::default()

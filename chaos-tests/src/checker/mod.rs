@@ -10,6 +10,7 @@ mod delivery;
 mod identity;
 mod index;
 mod leases;
+mod lost_leases;
 mod order;
 mod progress;
 mod replicas;
@@ -40,12 +41,13 @@ const CLOCK_TOLERANCE: Time = SECOND / 4;
 
 type Check = fn(&Index<'_>) -> Vec<String>;
 
-const CHECKS: [(&str, Check); 19] = [
+const CHECKS: [(&str, Check); 20] = [
     ("nothing acknowledged is lost", delivery::check),
     ("each key has one id", identity::check),
     ("nothing withdrawn or held back arrives", withdrawal::check),
     ("keys keep their order", order::check),
     ("leases are exclusive", leases::check),
+    ("only a lease that a consumer got uses a retry", lost_leases::check),
     ("a tenant stays within its limit", tenant_limit::check),
     ("a reply is the target's", replies::check),
     ("transactions are atomic", transactions::check),

@@ -52,8 +52,8 @@ pub trait StoreListener: Send + Sync + 'static {
 pub trait ConsumerQueue: Send + Sync + 'static {
     /// Claims due messages for [`NodeId::CONSUMER`](crate::id::NodeId::CONSUMER), in the order of any claim.
     /// Sees every message that was acknowledged before the call, and writes nothing if none is due or being
-    /// written. Such a lease counts as a retry if it expires. The write is never repeated: after an unknown
-    /// outcome, the leases just expire.
+    /// written. Such a lease counts as a retry if it expires. After an unknown outcome, the store releases
+    /// the leases as soon as it can, which uses no retry.
     async fn take(&self, take: Take, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
 
     /// Like [`Self::take`], but only for messages whose expired leases have used up their retries: their own

@@ -197,4 +197,9 @@ pub trait DeliverySlots: Send + Sync + 'static {
     fn may_log_flows(&self) -> bool {
         true
     }
+
+    /// Whether all nodes of the built-in store recognise a repeated take by its tag.
+    fn may_tag_takes(&self) -> bool {
+        true
+    }
 }

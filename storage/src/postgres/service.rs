@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::id::NodeId;
 use hub_core::port::StoreError;
 use sqlx::Row as _;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -200,7 +201,10 @@ async fn release_unused_claims(inner: &Inner) {
                 tracing::debug!(%error, count = releasing.claims.len(), "unused claims could not be released yet");
                 tokio::time::sleep(RELEASE_BACKOFF).await;
                 let now = inner.ports.clock.now();
-                releasing.claims.retain(|unused| unused.claim.lease_end > now);
+                // A consumer's lease is extended after an outage, and would then use up a retry.
+                releasing.claims.retain(|UnusedClaim { claim, .. }| {
+                    claim.owner == NodeId::CONSUMER || claim.lease_end > now
+                });
             }
         }
     }

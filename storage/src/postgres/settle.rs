@@ -57,6 +57,10 @@ pub(super) const EXTEND: &str = "UPDATE deliveries d SET owner = 0, lease_end = 
      FROM unnest($1::uuid[], $2::int4[], $3::int8[], $4::int8[]) AS u(id, attempt, owner, lease) \
      WHERE d.id = ANY (ARRAY[u.id]) AND d.owner = u.owner AND d.attempt = u.attempt RETURNING d.id, d.attempt AS number";
 
+/// Waits until no transaction changes these rows.
+const AWAIT_LOCKS: &str =
+    "SELECT d.id FROM deliveries d WHERE d.id = ANY ($1::uuid[]) ORDER BY d.id FOR SHARE";
+
 pub(super) const ALREADY_SETTLED: &str = "SELECT a.id, a.number FROM \
      unnest($1::uuid[], $2::int4[], $3::int8[], $4::int8[], $5::text[]) AS u(id, number, node, started, outcome) \
      JOIN attempts a ON a.id = ANY (ARRAY[u.id]) AND a.number = ANY (ARRAY[u.number]) AND a.node = u.node AND a.outcome = u.outcome \
@@ -329,6 +333,7 @@ pub(super) async fn release(
     deadline: Instant,
 ) -> Result<(), StoreError> {
     for chunk in unused.chunks(MAX_BATCH_SIZE) {
+        await_commits(inner, chunk, deadline).await?;
         let released =
             |one: &UnusedClaim| Settlement::without_attempt(one.claim.clone(), SettleOutcome::Released);
         let settlements: Vec<Settlement> = chunk.iter().map(released).collect();
@@ -337,6 +342,17 @@ pub(super) async fn release(
         let query = |shard, charset| requeue_query(&settlements, chunk, shard, charset, now);
         let rows = execute_with_retry(inner, OPERATION, deadline, &mut false, query).await?;
         on_requeued(inner, &rows)?;
+    }
+    Ok(())
+}
+
+/// Waits for the end of the transactions whose commit was not confirmed. One may still wait for a standby,
+/// and a statement would not see its claims yet.
+async fn await_commits(inner: &Inner, unused: &[UnusedClaim], deadline: Instant) -> Result<(), StoreError> {
+    let unconfirmed: Vec<_> = unused.iter().filter(|one| one.claimed_at.is_some()).collect();
+    if !unconfirmed.is_empty() {
+        let query = sqlx::query(AWAIT_LOCKS).bind(array(&unconfirmed, |one| one.claim.message.0));
+        inner.work.write("waiting for claims to be committed", deadline, query).await?;
     }
     Ok(())
 }

@@ -101,7 +101,7 @@ impl Flows {
                 };
                 claim.plans = FreeSlots::merge(&claim.free_slots).into_iter().filter_map(plan).collect();
             }
-            Command::Take { take, plan, .. } => {
+            Command::Take { take, plan, .. } if take.count > 0 => {
                 *plan = self.plan(*request, &take.target, take.count, NodeId::CONSUMER);
             }
             _ => {}

@@ -127,6 +127,7 @@ impl Writer {
         let (mark, mut machine) = table::machine::read_state(&mut connection).await?;
         recount(&mut connection, &mut machine).await?;
         machine.leases = table::deliveries::count_leases(&mut connection).await?;
+        machine.tags = table::deliveries::count_tags(&mut connection).await?;
         let idempotency = IdempotencyIndex::load(&mut connection).await?;
         let vacuum = Vacuum::new(free_bytes);
         vacuum.measure(&mut connection).await?;
@@ -647,6 +648,7 @@ impl PausedWriter {
         (state.mark, state.machine) = table::machine::read_state(&mut connection).await?;
         recount(&mut connection, &mut state.machine).await?;
         state.machine.leases = table::deliveries::count_leases(&mut connection).await?;
+        state.machine.tags = table::deliveries::count_tags(&mut connection).await?;
         state.idempotency = IdempotencyIndex::load(&mut connection).await?;
         session.vacuum.measure(&mut connection).await?;
         Ok(std::mem::replace(session.sql(), connection))

@@ -7,16 +7,16 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use hub_core::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
+use hub_core::delivery::{AttemptOutcome, Claim, LEASE_GRACE_PERIOD, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Attempt, NewMessage, Record, Status};
 use hub_core::port::{
-    AcceptMode, AppliedMark, BacklogLimits, CancelOutcome, Clock, Committed, Consistency, DeliveryQueue,
-    Entry, FreeSlots, Leadership, MessageReplicas, MessageStore, ProposeError, QueueSignal, ReadError,
-    Replicator, StateMachine, StoreError, Submitted,
+    AcceptMode, AppliedMark, BacklogLimits, CancelOutcome, Clock, Committed, Consistency, ConsumerQueue,
+    DeliveryQueue, Entry, FreeSlots, Leadership, MessageReplicas, MessageStore, ProposeError, QueueSignal,
+    ReadError, Replicator, StateMachine, StoreError, Submitted, Take,
 };
 use hub_core::time::Timestamp;
-use hub_storage::sqlite::command::{Insert, Item};
+use hub_storage::sqlite::command::{Insert, Item, TakeTag};
 use hub_storage::sqlite::{
     Command, DiskLimit, Feed, Options, Reply, SqliteMachine, Store, StoreOptions, StorePorts,
 };
@@ -38,6 +38,9 @@ enum Fault {
     None,
     /// It is written, but the answer is lost.
     ResponseLost,
+    /// It is written, but the leader dies before it answers. The replicator proposes it again, this much
+    /// later.
+    Repeated(Duration),
     /// It is not written.
     Rejected(ProposeError),
 }
@@ -52,6 +55,7 @@ enum ProposeCall {
 /// A local replicator that treats the next proposals as planned, and records how they were made.
 struct FaultyReplicator {
     local: Arc<LocalReplicator<SqliteMachine>>,
+    clock: Arc<ManualClock>,
     tasks: TaskTracker,
     plan: Mutex<VecDeque<Fault>>,
     calls: Mutex<Vec<ProposeCall>>,
@@ -86,6 +90,15 @@ impl Replicator<Command, Reply> for FaultyReplicator {
         match self.next(ProposeCall::Anywhere(proposal.request)) {
             Fault::None => self.local.propose(proposal, deadline).await,
             Fault::ResponseLost => lost(self.local.propose(proposal, deadline).await),
+            Fault::Repeated(after) => {
+                self.local.propose(proposal.clone(), deadline).await?;
+                // The new leader has only what is on disk, and first extends all leases.
+                self.local.machine().await.close().await.unwrap();
+                self.clock.advance(after);
+                let command = Command::ExtendLeases(LEASE_GRACE_PERIOD);
+                self.local.propose(Submitted { request: RequestId(Uuid::nil()), command }, deadline).await?;
+                self.local.propose(proposal, deadline).await
+            }
             Fault::Rejected(error) => Err(error),
         }
     }
@@ -161,7 +174,7 @@ async fn with_harness_and_replicas<F: Future<Output = ()>>(
     let tasks = TaskTracker::new();
     let plan = Mutex::default();
     let calls = Mutex::default();
-    let replicator = Arc::new(FaultyReplicator { local, tasks, plan, calls });
+    let replicator = Arc::new(FaultyReplicator { local, clock: clock.clone(), tasks, plan, calls });
     let mut options = StoreOptions::new(folder.path().to_owned());
     options.disk_limit = disk_limit.into();
     let ports = store_ports(replicator.clone(), reader, feed, clock.clone());
@@ -225,6 +238,11 @@ impl Harness {
     async fn claim(&self) -> Result<Vec<hub_core::port::Claimed>, StoreError> {
         let want = FreeSlots::new(target(), 10, LEASE);
         self.store.claim(vec![want], self.deadline()).await
+    }
+
+    async fn take(&self, count: u32) -> Result<Vec<hub_core::port::Claimed>, StoreError> {
+        let take = Take { target: target(), count, max_bytes: u64::MAX, lease: LEASE };
+        self.store.take(take, self.deadline()).await
     }
 
     async fn status(&self, id: MessageId) -> Status {
@@ -381,6 +399,74 @@ async fn claims_whose_answer_is_lost_are_given_back() {
         let again = harness.claim().await.unwrap();
         assert_eq!(again.iter().map(|one| one.claim.attempt).collect::<Vec<_>>(), [2, 2]);
         assert_eq!(harness.store.backlog(&target()).await.unwrap().in_flight, 2);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_take_that_is_proposed_twice_gets_its_first_leases_and_no_others() {
+    for failover in [Duration::ZERO, 2 * LEASE] {
+        with_harness(|harness| async move {
+            let ids = [harness.accept(1).await, harness.accept(2).await, harness.accept(3).await];
+            assert_eq!(harness.take(1).await.unwrap().len(), 1, "the lease of another consumer");
+
+            harness.replicator.plan([Fault::Repeated(failover)]);
+            let taken = harness.take(1).await.unwrap();
+
+            let lease_end = harness.clock.now().plus(LEASE);
+            let claim = Claim { message: ids[1], owner: NodeId::CONSUMER, term: 0, attempt: 1, lease_end };
+            assert_eq!(taken.iter().map(|one| &one.claim).collect::<Vec<_>>(), [&claim]);
+            assert_eq!(harness.status(ids[2]).await, Status::Pending);
+
+            let release = Settlement::without_attempt(claim, SettleOutcome::Released);
+            let settled = harness.store.settle_leases(vec![release], harness.deadline()).await;
+            assert_eq!(settled.unwrap(), [true], "its consumer can settle it");
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_has_restarted_recognises_a_repeated_take() {
+    let folder = tempfile::tempdir().unwrap();
+    let now = ManualClock::default().now();
+    let apply_after_start = async |index, command| {
+        let options = Options { folder: folder.path().join("db"), readers: 1 };
+        let mut machine = options.open(Feed::new(ME, Arc::<TestSlots>::default())).await.unwrap();
+        let commands = vec![Submitted { request: RequestId(Uuid::nil()), command }];
+        let mark = AppliedMark { index, opaque: vec![1].into() };
+        let replies = machine.apply(vec![Entry { index, term: 1, now, commands }], mark).await.unwrap();
+        assert_eq!(machine.checkpoint().await.unwrap().unwrap().index, index);
+        replies
+    };
+    let items = vec![Item::from(message(1, now)), Item::from(message(2, now))];
+    apply_after_start(1, Command::Insert(Insert::new(items, false, BacklogLimits::NONE))).await;
+    let take = Take { target: target(), count: 1, max_bytes: u64::MAX, lease: LEASE };
+    let take = Command::Take { take, aging_interval: LEASE, plan: None, tag: TakeTag::new(u64::MAX) };
+
+    let first = apply_after_start(2, take.clone()).await;
+
+    assert!(matches!(&first[0][0], Reply::Claimed(granted) if granted.len() == 1), "{first:?}");
+    assert_eq!(apply_after_start(3, take).await, first);
+}
+
+#[tokio::test]
+async fn the_leases_of_a_take_with_an_unknown_outcome_are_released_and_use_no_retry() {
+    with_harness(|harness| async move {
+        let ids = [harness.accept(1).await, harness.accept(2).await, harness.accept(3).await];
+        assert_eq!(harness.take(1).await.unwrap().len(), 1, "the lease of another consumer");
+
+        harness.replicator.plan([Fault::ResponseLost, Fault::Rejected(ProposeError::NoLeader)]);
+        let answer = harness.take(1).await;
+        assert!(matches!(answer, Err(StoreError::Unknown(_))), "{answer:?}");
+
+        // The clock does not move, so no lease ends.
+        harness.wait_for_status(ids[1], Status::Pending).await;
+        assert_eq!(harness.status(ids[0]).await, Status::Delivering);
+        let again = harness.take(2).await.unwrap();
+        let again: Vec<_> =
+            again.iter().map(|one| (one.message.id, one.claim.attempt, one.retry_count)).collect();
+        assert_eq!(again, [(ids[1], 2, 0), (ids[2], 1, 0)]);
     })
     .await;
 }

@@ -23,7 +23,7 @@ use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use hub_storage::sqlite::command::{
     ArchiveEntry, ClaimDue, ClaimOne, GrantedClaim, HoldDecision, Insert, Item, PruneArchive, PruneAudit,
-    Sweep, TrimHistory,
+    Sweep, TakeTag, TrimHistory,
 };
 use hub_storage::sqlite::{Command, CompressedContent, Reply};
 use uuid::Uuid;
@@ -289,7 +289,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("claim_one", Command::ClaimOne(claim_one)),
         ("insert_v5", Command::Insert(with_key_and_extras())),
         ("settle_v2", Command::Settle(settlements_v2())),
-        ("take", Command::Take { take, aging_interval: Duration::from_secs(600), plan: None }),
+        ("take", Command::Take { take, aging_interval: Duration::from_secs(600), plan: None, tag: None }),
         ("ack", Command::Ack(vec![Ack { reply: Some("[1]".into()), ..Ack::new(id(1)) }, Ack::new(id(2))])),
         ("drop_dead_letters", Command::DropDeadLetters(vec![id(1), id(2)])),
         ("forget_audits", Command::PruneAudit(PruneAudit { before: at(9), limit: 1_000 })),
@@ -298,7 +298,7 @@ fn commands() -> Vec<(&'static str, Command)> {
     all
 }
 
-fn commands_with_flows() -> [(&'static str, Command); 5] {
+fn commands_with_flows() -> [(&'static str, Command); 6] {
     let flow = FlowKey::from_stored(0x66a7_ae76_c7af_4e81);
     let mut insert = with_compressed_content();
     insert.extra_headroom = false;
@@ -324,7 +324,19 @@ fn commands_with_flows() -> [(&'static str, Command); 5] {
         ("insert_v8", Command::Insert(insert)),
         ("claim_v4", Command::Claim(claim.clone())),
         ("claim_next_v3", Command::ClaimNext(claim)),
-        ("take_v2", Command::Take { take, aging_interval, plan: Some(Plan { fills: true, ..plan }) }),
+        (
+            "take_v3",
+            Command::Take {
+                take: take.clone(),
+                aging_interval,
+                plan: Some(plan.clone()),
+                tag: TakeTag::new(u64::MAX - 1),
+            },
+        ),
+        (
+            "take_v2",
+            Command::Take { take, aging_interval, plan: Some(Plan { fills: true, ..plan }), tag: None },
+        ),
         ("claim_one_v2", Command::ClaimOne(one)),
     ]
 }
@@ -405,6 +417,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
 fn golden(name: &str) -> Bytes {
     // Each is in the folder of the version that added it.
     let release = match name {
+        "take_v3" => "0.7.0",
         "claim_next_v3" | "claim_one_v2" | "claim_v4" | "insert_v8" | "take_v2" => "0.6.0",
         "claim_next_v2" | "claim_v3" | "insert_v6" | "insert_v7" | "inserted_scheduled_full" => "0.5.0",
         "claim_next" | "set_key_retention" | "trim_history" => "0.4.0",

@@ -1,8 +1,12 @@
-//! All nodes die or freeze during a long job, and stay away for longer than its lease.
+//! Leases through faults: all nodes die or freeze during a long job, and stay away for longer than its lease,
+//! or the leader dies while consumers poll.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures::future::try_join_all;
 use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::servers::{Backends, ServerSet};
 use hub_chaos_tests::{scenario, wait};
@@ -76,8 +80,57 @@ async fn long_job(mut cluster: Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The leases outlast the test, so a message never arrives if one of them reaches no consumer.
+async fn polls_during_failover(mut cluster: Cluster) -> anyhow::Result<()> {
+    const MESSAGES: usize = 1_000;
+    const CONSUMERS: usize = 16;
+
+    let api = Api::new(&cluster)?;
+    api.register_pull("worker").await?;
+    let job = json!({ "target_service": "worker", "message_type": "job", "content": 1, "max_retries": 0 });
+    for _ in 0..MESSAGES / 100 {
+        api.post("/messages/batch", &json!({ "messages": vec![&job; 100] })).await?;
+    }
+
+    let leader = cluster.messages_leader().await?;
+    let followers = [Api::at(&cluster, (leader + 1) % 3)?, Api::at(&cluster, (leader + 2) % 3)?];
+    let received = RefCell::new(Vec::new());
+    let consume = async |api: &Api| {
+        while received.borrow().len() < MESSAGES {
+            let poll = json!({ "lease_seconds": 300, "wait_seconds": 1 });
+            let response = api.post("/services/worker/receive", &poll).await?;
+            let messages = response.body["messages"].as_array().context("messages")?;
+            received.borrow_mut().extend(messages.iter().map(|message| message["id"].to_string()));
+        }
+        anyhow::Ok(())
+    };
+    let kill = async {
+        // A kill right at a response would come between two entries, with no take in the log.
+        let is_under_way = async || Ok((received.borrow().len() >= MESSAGES / 10).then_some(()));
+        wait::until("the consumers are at work", READY_TIMEOUT, is_under_way).await?;
+        cluster.kill(leader).await?;
+        anyhow::ensure!(received.borrow().len() < MESSAGES, "the consumers had finished before the kill");
+        Ok(())
+    };
+
+    let consumers = try_join_all(followers.iter().cycle().take(CONSUMERS).map(consume));
+    let finished = tokio::time::timeout(READY_TIMEOUT, async { tokio::try_join!(consumers, kill) }).await;
+    finished
+        .with_context(|| format!("{} of {MESSAGES} messages have arrived", received.borrow().len()))??;
+    let distinct = received.borrow().iter().collect::<BTreeSet<_>>().len();
+    anyhow::ensure!(distinct == MESSAGES, "only {distinct} different messages have arrived");
+    Ok(())
+}
+
 mod extended {
     use super::*;
+
+    #[test]
+    fn consumers_at_the_followers_get_every_lease_when_the_leader_dies() -> anyhow::Result<()> {
+        scenario::run_concurrently("lease-failover", async |dir| {
+            polls_during_failover(Cluster::start(dir, 3, &[]).await?).await
+        })
+    }
 
     #[test]
     fn a_lease_survives_the_freeze_of_a_lone_node() -> anyhow::Result<()> {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use hub_chaos_tests::history::{Answer, Event};
+use hub_chaos_tests::client::ApiResponse;
+use hub_chaos_tests::history::{Answer, Attempt, Event};
 use hyper::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -30,7 +31,8 @@ pub(super) async fn consume(world: &World) -> anyhow::Result<()> {
     let deliveries = stream::select_all([PULLED, PULLED, LIMITED, LIMITED, ARCHIVE].map(polls));
     deliveries
         .for_each_concurrent(CONCURRENCY, async |delivery| {
-            world.report(&delivery.id, work(world, &delivery).await)
+            let (worked, recorded) = tokio::join!(work(world, &delivery), record_expiries(world, &delivery));
+            world.report(&delivery.id, worked.and(recorded));
         })
         .await;
     Ok(())
@@ -55,6 +57,9 @@ async fn receive(world: &World, service: &str) -> anyhow::Result<Option<Vec<Deli
     let response = world.consumers[service]
         .call_once(Method::POST, &format!("/services/{service}/receive"), None, Some(&body))
         .await;
+    if may_have_lost_leases(&response) {
+        world.record(Event::ReceiveLost { target: service.to_owned(), asked_at });
+    }
     let Some(response) = response.ok().filter(|response| !matches!(response.status, 503 | 504)) else {
         return Ok(None);
     };
@@ -70,6 +75,35 @@ async fn receive(world: &World, service: &str) -> anyhow::Result<Option<Vec<Deli
         });
     }
     Ok(Some(deliveries))
+}
+
+/// A 503 has changed nothing, and neither has a request without a connection.
+fn may_have_lost_leases(response: &anyhow::Result<ApiResponse>) -> bool {
+    match response {
+        Ok(response) => response.status == 504,
+        Err(error) => !error.downcast_ref().is_some_and(hyper_util::client::legacy::Error::is_connect),
+    }
+}
+
+/// Records which of the message's earlier leases have expired.
+async fn record_expiries(world: &World, delivery: &Delivery) -> anyhow::Result<()> {
+    let current = delivery.attempt();
+    if current.number == 1 {
+        return Ok(());
+    }
+    let response = world.api.call(Method::GET, &format!("/messages/{}", delivery.id), None).await?;
+    // Retention may have deleted it.
+    if response.status == 404 {
+        return Ok(());
+    }
+
+    for attempt in response.success()?.body["attempts"].as_array().into_iter().flatten() {
+        if attempt["error_class"] == "lease_expired" {
+            let number = u32::deserialize(&attempt["number"])?;
+            world.record(Event::LeaseExpired { attempt: Attempt { number, ..current.clone() } });
+        }
+    }
+    Ok(())
 }
 
 async fn work(world: &World, delivery: &Delivery) -> anyhow::Result<()> {

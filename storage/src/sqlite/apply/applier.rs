@@ -1,5 +1,6 @@
 //! The steps that commands take on messages and counters in memory.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use super::key_locks::KeyLocks;
 use super::scan::IndexScanner;
 use super::working_set::WorkingSet;
 use crate::migration::Migration;
-use crate::sqlite::command::Insert;
+use crate::sqlite::command::{Insert, TakeTag};
 use crate::sqlite::error::DbError;
 use crate::sqlite::flows::FlowEvent;
 use crate::sqlite::idempotency::IdempotencyIndex;
@@ -50,6 +51,8 @@ pub(in crate::sqlite) struct MachineState {
     pub(in crate::sqlite) backlog: BTreeMap<ServiceName, Counters>,
     /// The claimed messages of every target that has any. They are counted again when the database is opened.
     pub(in crate::sqlite) leases: HashMap<ServiceName, FlowCounts>,
+    /// How many leases have each tag, so that only a repeated take must search them. Counted likewise.
+    pub(in crate::sqlite) tags: HashMap<TakeTag, u64>,
     /// The waiting times of targets that were looked up.
     pub(in crate::sqlite) first_due_bounds: HashMap<ServiceName, FirstDueBound>,
     /// The migrations that log entries have asked this process for, so that it looks for each only once.
@@ -121,7 +124,15 @@ impl Applier<'_> {
         self.changed_leases.insert(target.clone());
     }
 
-    fn uncount_lease(&mut self, target: &ServiceName, flow: FlowKey) {
+    fn uncount_lease(&mut self, target: &ServiceName, flow: FlowKey, lease: Option<Lease>) {
+        if let Some(tag) = lease.and_then(|lease| lease.tag())
+            && let Entry::Occupied(mut count) = self.machine.tags.entry(tag)
+        {
+            decrease(count.get_mut(), 1);
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
         self.update_counters(target, |counters| decrease(&mut counters.in_flight, 1));
         if let Some(leases) = self.machine.leases.get_mut(target) {
             leases.remove(flow);
@@ -215,7 +226,7 @@ impl Applier<'_> {
         self.effects.ended_bytes += delivery.bytes;
         self.touched_keys.extend(delivery.position.map(|position| (delivery.target.clone(), position.key)));
         if delivery.lease.is_some() {
-            self.uncount_lease(&delivery.target, delivery.flow);
+            self.uncount_lease(&delivery.target, delivery.flow, delivery.lease);
         } else {
             self.machine.record_not_waiting(&delivery.target, delivery.due);
         }
@@ -257,6 +268,9 @@ impl Applier<'_> {
             delivery.lease = Some(lease);
         });
         self.count_lease(&target, flow);
+        if let Some(tag) = lease.tag() {
+            *self.machine.tags.entry(tag).or_default() += 1;
+        }
         true
     }
 
@@ -267,13 +281,13 @@ impl Applier<'_> {
         };
         let Some(status) = delivery.status.after(transition, delivery.retry_count > 0) else { return false };
         let target = delivery.target.clone();
-        let (due, flow) = (due.unwrap_or(delivery.due), delivery.flow);
+        let (due, flow, lease) = (due.unwrap_or(delivery.due), delivery.flow, delivery.lease);
         self.update_delivery(id, |delivery| {
             delivery.status = status;
             delivery.due = due;
             delivery.lease = None;
         });
-        self.uncount_lease(&target, flow);
+        self.uncount_lease(&target, flow, lease);
         self.record_requeued(id);
         true
     }
@@ -340,6 +354,7 @@ impl MachineState {
         Self {
             backlog: counters.collect(),
             leases: HashMap::new(),
+            tags: HashMap::new(),
             first_due_bounds: HashMap::new(),
             ensured_migrations: BTreeSet::new(),
             key_locks: KeyLocks::default(),

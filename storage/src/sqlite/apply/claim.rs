@@ -16,7 +16,7 @@ use super::applier::{Applier, FinalState};
 use super::index::Queue;
 use super::{Grant, GrantDetails};
 use crate::sqlite::column::{self, blob};
-use crate::sqlite::command::{ClaimDue, ClaimOne, GrantedClaim};
+use crate::sqlite::command::{ClaimDue, ClaimOne, GrantedClaim, TakeTag};
 use crate::sqlite::error::DbError;
 use crate::sqlite::flows::FlowEvent;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease};
@@ -128,13 +128,42 @@ impl Applier<'_> {
         take: Take,
         aging_interval: Duration,
         plan: Option<&Plan>,
+        tag: Option<TakeTag>,
         request: RequestId,
     ) -> Result<Vec<GrantedClaim>, DbError> {
+        if let Some(tag) = tag.filter(|tag| self.machine.tags.contains_key(tag)) {
+            if plan.is_some() {
+                self.effects.flows.push((take.target, FlowEvent::Planned { request, results: Vec::new() }));
+            }
+            return self.grant_again(tag, take.lease).await;
+        }
+
         self.expire_leases(MAX_EXPIRED_LEASES).await?;
-        let mut progress = ClaimProgress::new(request, NodeId::CONSUMER, 0, aging_interval, take.max_bytes);
+        let term = tag.map_or(0, TakeTag::get);
+        let mut progress =
+            ClaimProgress::new(request, NodeId::CONSUMER, term, aging_interval, take.max_bytes);
         self.claim_for_target(&FreeSlots::new(take.target, take.count, take.lease), plan, &mut progress)
             .await?;
         Ok(progress.granted)
+    }
+
+    /// Returns the leases of an earlier take whose reply was lost. No consumer has had them yet, so each
+    /// lasts at least `duration` from now.
+    async fn grant_again(&mut self, tag: TakeTag, duration: Duration) -> Result<Vec<GrantedClaim>, DbError> {
+        let until = self.clock().plus(duration);
+        let mut granted = Vec::new();
+        for id in self.scanner().expired_leases(Timestamp::MAX, u32::MAX).await? {
+            let Some(&DeliveryRow { lease: Some(lease), attempt, retry_count, .. }) = self.set.delivery(id)
+            else {
+                continue;
+            };
+            if lease.tag() == Some(tag) {
+                let lease_end = lease.lease_end.max(until);
+                self.extend(id, lease_end);
+                granted.push(GrantedClaim { message: id, attempt, lease_end, retry_count });
+            }
+        }
+        Ok(granted)
     }
 
     /// Claims the message that the command names, if it is due and unclaimed, and its tenant has room.
@@ -379,8 +408,7 @@ impl Applier<'_> {
     fn is_current_claim(&self, claim: &Claim) -> bool {
         let delivery = self.set.delivery(claim.message);
         delivery.is_some_and(|delivery| {
-            delivery.attempt == claim.attempt
-                && delivery.lease.is_some_and(|lease| (lease.owner, lease.term) == (claim.owner, claim.term))
+            delivery.attempt == claim.attempt && delivery.lease.is_some_and(|lease| lease.is_held_by(claim))
         })
     }
 
@@ -428,7 +456,7 @@ impl Applier<'_> {
         self.update_delivery(id, |delivery| {
             delivery.lease = delivery.lease.map(|lease| Lease {
                 owner: NodeId::CONSUMER,
-                term: 0,
+                term: lease.tag().map_or(0, TakeTag::get),
                 lease_end: until,
                 ..lease
             });

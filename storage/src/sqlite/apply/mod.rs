@@ -167,8 +167,8 @@ pub(super) async fn entries(
                     Reply::Claimed(applier.claim_next(claim, submitted.request).await?)
                 }
                 Command::ClaimOne(claim) => Reply::Claimed(applier.claim_by_id(claim, submitted.request)),
-                Command::Take { take, aging_interval, plan } => Reply::Claimed(
-                    applier.take(take, aging_interval, plan.as_ref(), submitted.request).await?,
+                Command::Take { take, aging_interval, plan, tag } => Reply::Claimed(
+                    applier.take(take, aging_interval, plan.as_ref(), tag, submitted.request).await?,
                 ),
                 Command::Ack(acks) => Reply::Acked(acks.into_iter().map(|ack| applier.ack(ack)).collect()),
                 Command::ExtendLeases(by) => {

@@ -5,6 +5,7 @@ mod reply;
 mod wire;
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,6 +76,9 @@ pub enum Command {
         aging_interval: Duration,
         /// Likewise.
         plan: Option<Plan>,
+        /// Marks the leases. While any of them exists, a command with the same tag is a repeat: it gets them
+        /// again, and claims nothing else. Needs the formats of 0.7.
+        tag: Option<TakeTag>,
     },
     /// End messages whose consumers have done the work.
     Ack(Vec<Ack>),
@@ -130,6 +134,9 @@ impl Command {
 fn needs_settle_v2(settlements: &[Settlement]) -> bool {
     settlements.iter().any(|one| one.urgent || matches!(one.outcome, SettleOutcome::Extend { .. }))
 }
+
+/// Identifies one take, however often it is proposed.
+pub type TakeTag = NonZeroU64;
 
 /// The decision about a held message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -359,10 +366,15 @@ impl codec::Command for Command {
                 Envelope::required(KIND_CLAIM_ONE, 2, &wire::ClaimOneV2::of(claim, *limit))
             }
             Self::ClaimOne(claim) => Envelope::required(KIND_CLAIM_ONE, 1, &wire::ClaimOneV1::of(claim)),
-            Self::Take { take, aging_interval, plan: Some(plan) } => {
+            Self::Take { take, aging_interval, plan, tag: Some(tag) } => Envelope::required(
+                KIND_TAKE,
+                3,
+                &wire::TakeV3::of(take, *aging_interval, plan.as_ref(), *tag),
+            ),
+            Self::Take { take, aging_interval, plan: Some(plan), tag: None } => {
                 Envelope::required(KIND_TAKE, 2, &wire::TakeV2::of(take, *aging_interval, plan))
             }
-            Self::Take { take, aging_interval, plan: None } => {
+            Self::Take { take, aging_interval, plan: None, tag: None } => {
                 Envelope::required(KIND_TAKE, 1, &wire::TakeV1::of(take, *aging_interval))
             }
             Self::ExtendLeases(by) => Envelope::required(KIND_EXTEND_LEASES, 1, &wire::millis(*by)),
@@ -433,6 +445,7 @@ impl codec::Command for Command {
             (KIND_SETTLE, 2) => Self::Settle(wire::decode_settle_v2(body)?),
             (KIND_TAKE, 1) => wire::decode_take(body)?,
             (KIND_TAKE, 2) => wire::decode_take_v2(body)?,
+            (KIND_TAKE, 3) => wire::decode_take_v3(body)?,
             (KIND_ACK, 1) => Self::Ack(wire::decode_acks(body)?),
             (KIND_ACK, 2) => Self::Ack(wire::decode_acks_v2(body)?),
             (KIND_EXTEND_LEASES, 1) => Self::ExtendLeases(Duration::from_millis(codec::decode_body(body)?)),

@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::{
     ArchiveEntry, ClaimDue, ClaimOne, Command, HoldDecision, Insert, Item, PruneArchive, PruneAudit, Sweep,
-    TrimHistory,
+    TakeTag, TrimHistory,
 };
 use crate::sqlite::compression::CompressedContent;
 
@@ -957,16 +957,16 @@ impl<'a> TakeV1<&'a str> {
 }
 
 impl TakeV1<Text> {
-    fn into_command(self, plan: Option<Plan>) -> Result<Command, CodecError> {
+    fn into_command(self, plan: Option<Plan>, tag: Option<TakeTag>) -> Result<Command, CodecError> {
         let Self { target, count, max_bytes, lease_ms, lift_ms } = self;
         let take =
             Take { target: service(&target)?, count, max_bytes, lease: Duration::from_millis(lease_ms) };
-        Ok(Command::Take { take, aging_interval: Duration::from_millis(lift_ms), plan })
+        Ok(Command::Take { take, aging_interval: Duration::from_millis(lift_ms), plan, tag })
     }
 }
 
 pub(super) fn decode_take(bytes: &[u8]) -> Result<Command, CodecError> {
-    decode_body::<TakeV1<Text>>(bytes)?.into_command(None)
+    decode_body::<TakeV1<Text>>(bytes)?.into_command(None, None)
 }
 
 /// The version that added a plan.
@@ -984,7 +984,26 @@ impl<'a> TakeV2<&'a str> {
 
 pub(super) fn decode_take_v2(bytes: &[u8]) -> Result<Command, CodecError> {
     let TakeV2 { take, plan } = decode_body::<TakeV2<Text>>(bytes)?;
-    take.into_command(Some(plan.into_plan()?))
+    take.into_command(Some(plan.into_plan()?), None)
+}
+
+/// The version that added a tag.
+#[derive(Serialize, Deserialize)]
+pub(super) struct TakeV3<S> {
+    take: TakeV1<S>,
+    plan: Option<PlanV1>,
+    tag: TakeTag,
+}
+
+impl<'a> TakeV3<&'a str> {
+    pub(super) fn of(take: &'a Take, aging_interval: Duration, plan: Option<&Plan>, tag: TakeTag) -> Self {
+        Self { take: TakeV1::of(take, aging_interval), plan: plan.map(PlanV1::of), tag }
+    }
+}
+
+pub(super) fn decode_take_v3(bytes: &[u8]) -> Result<Command, CodecError> {
+    let TakeV3 { take, plan, tag } = decode_body::<TakeV3<Text>>(bytes)?;
+    take.into_command(plan.map(PlanV1::into_plan).transpose()?, Some(tag))
 }
 
 #[derive(Serialize, Deserialize)]

@@ -8,12 +8,13 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use hub_core::delivery::{Ack, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{AGING_INTERVAL, BlockedKey, BlockedKeyCount, Cursor, Page, Summary};
+use hub_core::message::{BlockedKey, BlockedKeyCount, Cursor, Page, Summary};
 use hub_core::port::{
     AcceptRefusal, AckOutcome, Claimed, Consistency, ConsumerQueue, MessageStore, StoreError, StoreListener,
     Submitted, Take,
 };
 
+use super::takes::PendingTake;
 use super::{Store, StorePorts, propose_error, read_error, unexpected_reply};
 use crate::sqlite::command::{ClaimOne, Command, GrantedClaim, Reply};
 
@@ -78,18 +79,21 @@ impl ConsumerQueue for Store {
         if !self.has_due(&take.target, deadline).await? {
             return Ok(Vec::new());
         }
-        let ports = &self.inner.ports;
-        let command = Command::Take { take, aging_interval: AGING_INTERVAL, plan: None };
-        let proposed =
-            ports.replicator.propose(Submitted { request: ports.ids.request_id(), command }, deadline);
-        match proposed.await.map_err(propose_error)?.reply {
-            // The leases exist, so a failure from here on is not one that has changed nothing.
-            Reply::Claimed(granted) => self
-                .read_granted(granted, deadline)
-                .await
-                .map_err(|error| StoreError::Unknown(error.to_string())),
-            other => Err(unexpected_reply(&other)),
-        }
+        let pending = PendingTake::new(&self.inner, take);
+        let granted = match pending.propose(deadline).await {
+            Ok(granted) => granted,
+            Err(error) => {
+                if !matches!(error, StoreError::Unknown(_)) {
+                    pending.complete();
+                }
+                return Err(error);
+            }
+        };
+        // The leases exist, so a failure from here on is not one that has changed nothing.
+        let claimed = self.read_granted(granted, deadline).await;
+        let claimed = claimed.map_err(|error| StoreError::Unknown(error.to_string()))?;
+        pending.complete();
+        Ok(claimed)
     }
 
     async fn take_exhausted(

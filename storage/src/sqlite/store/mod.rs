@@ -10,6 +10,7 @@ mod queue;
 mod scrub;
 mod service;
 mod successors;
+mod takes;
 mod transactions;
 
 use std::collections::{BTreeMap, HashMap};
@@ -35,8 +36,10 @@ use hub_core::port::{
 };
 use hub_core::reloadable::Reloadable;
 pub use service::StoreService;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use uuid::Uuid;
 
+use self::takes::AbandonedTake;
 use super::command::{Command, Insert, Item, Reply, Sweep};
 use super::compression::CompressedContent;
 use super::feed::Feed;
@@ -97,6 +100,7 @@ struct Inner {
     disk: DiskGuard,
     /// Whether new messages would not reach a majority, even if this node has room for them.
     quorum_disk_low: AtomicBool,
+    abandoned_takes: UnboundedSender<AbandonedTake>,
 }
 
 impl StoreOptions {
@@ -117,8 +121,10 @@ impl StoreOptions {
     pub fn build(self, ports: StorePorts) -> (StoreService, Store) {
         ports.feed.watch_scheduled_limit(self.scheduled_limit.clone());
         let disk = DiskGuard::new(self.data_folder.clone(), self.disk_limit.clone());
-        let inner = Arc::new(Inner { options: self, ports, disk, quorum_disk_low: AtomicBool::new(false) });
-        (StoreService::new(Arc::clone(&inner)), Store { inner })
+        let (abandoned_takes, abandoned) = unbounded_channel();
+        let quorum_disk_low = AtomicBool::new(false);
+        let inner = Arc::new(Inner { options: self, ports, disk, quorum_disk_low, abandoned_takes });
+        (StoreService::new(Arc::clone(&inner), abandoned), Store { inner })
     }
 }
 

@@ -7,8 +7,10 @@ use std::time::Duration;
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::{Leadership, StoreError};
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio_util::sync::CancellationToken;
 
+use super::takes::{self, AbandonedTake};
 use super::{Inner, StorePorts, scrub};
 
 /// Time limit for releasing unused claims. If it passes, their leases soon end anyway.
@@ -31,19 +33,21 @@ const MAX_FREE_BYTES: u64 = 128 << 20;
 /// The background service of the store.
 pub struct StoreService {
     inner: Arc<Inner>,
+    abandoned_takes: UnboundedReceiver<AbandonedTake>,
 }
 
 impl StoreService {
-    pub(super) const fn new(inner: Arc<Inner>) -> Self {
-        Self { inner }
+    pub(super) const fn new(inner: Arc<Inner>, abandoned_takes: UnboundedReceiver<AbandonedTake>) -> Self {
+        Self { inner, abandoned_takes }
     }
 
     /// Runs until `stop`.
     pub async fn run(self, stop: CancellationToken) {
-        let Self { inner } = self;
+        let Self { inner, abandoned_takes } = self;
         tokio::join!(
             watch_leadership(&inner, &stop),
             release_unused_claims(&inner, &stop),
+            stop.run_until_cancelled(takes::release_abandoned(&inner, abandoned_takes)),
             stop.run_until_cancelled(measure_queues(&inner)),
             stop.run_until_cancelled(list_flows(&inner)),
             shrink(&inner, &stop),

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use hub_core::delivery::AttemptOutcome;
+use hub_core::delivery::{AttemptOutcome, Claim};
 use hub_core::fairness::{FlowCounts, FlowKey};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, Priority, Status};
@@ -16,6 +16,7 @@ use super::prefixed_list;
 use crate::sqlite::bulk::{BulkStatement, Query, bind_id};
 use crate::sqlite::checksum::Checksum;
 use crate::sqlite::column::{self, blob};
+use crate::sqlite::command::TakeTag;
 use crate::sqlite::error::DbError;
 
 /// In the order of [`bind`].
@@ -54,12 +55,23 @@ pub(in crate::sqlite) const UNREPORTED_ERROR: &str =
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::sqlite) struct Lease {
     pub(in crate::sqlite) owner: NodeId,
+    /// The term of a node's claim. A consumer's lease has the tag of its take here, or 0.
     pub(in crate::sqlite) term: u64,
     pub(in crate::sqlite) claimed_at: Timestamp,
     pub(in crate::sqlite) lease_end: Timestamp,
 }
 
 impl Lease {
+    /// The tag of the take that has granted it.
+    pub(in crate::sqlite) fn tag(&self) -> Option<TakeTag> {
+        TakeTag::new(self.term).filter(|_| self.owner == NodeId::CONSUMER)
+    }
+
+    /// Whether the claim names its holder. A consumer's claim has no term.
+    pub(in crate::sqlite) fn is_held_by(&self, claim: &Claim) -> bool {
+        self.owner == claim.owner && (self.owner == NodeId::CONSUMER || self.term == claim.term)
+    }
+
     /// The record of this claim's attempt if its outcome is unknown.
     pub(in crate::sqlite) fn unreported_attempt(&self, number: u32) -> Attempt {
         Attempt {
@@ -390,6 +402,23 @@ pub(in crate::sqlite) async fn count_leases(
         counts.add(column::flow(row, "flow")?, column::unsigned(row, "count")?);
     }
     Ok(leases)
+}
+
+/// Counts the consumers' leases with each tag.
+pub(in crate::sqlite) async fn count_tags(
+    connection: &mut SqliteConnection,
+) -> Result<HashMap<TakeTag, u64>, DbError> {
+    const SELECT: &str = "SELECT d.term AS term, count(*) AS count FROM deliveries d INDEXED BY deliveries_lease \
+         WHERE d.owner IS NOT NULL AND d.owner = ? GROUP BY d.term";
+    let rows = sqlx::query(SELECT).bind(NodeId::CONSUMER.0.cast_signed()).fetch_all(connection).await;
+
+    let mut tags = HashMap::new();
+    for row in &rows.map_err(DbError::sql("counting leases"))? {
+        if let Some(tag) = TakeTag::new(column::unsigned(row, "term")?) {
+            tags.insert(tag, column::unsigned(row, "count")?);
+        }
+    }
+    Ok(tags)
 }
 
 /// Reads the claimed rows by the end of their lease.

@@ -81,6 +81,7 @@ pub(in crate::sqlite) async fn write_mark(
         late_settles,
         backlog: _,
         leases: _,
+        tags: _,
         first_due_bounds: _,
         ensured_migrations: _,
         retention: _,

@@ -9,8 +9,8 @@ use hub_core::audit::Record;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Fingerprint, HoldKind, IdempotencyKey, NewMessage, Status};
 use hub_core::port::{
-    AcceptMode, AuditLog, CancelOutcome, Consistency, DeliveryQueue, FreeSlots, HoldResolution, MessageStore,
-    StoreError, TransactionStore,
+    AcceptMode, AuditLog, CancelOutcome, Consistency, ConsumerQueue, DeliveryQueue, FreeSlots,
+    HoldResolution, MessageStore, StoreError, Take, TransactionStore,
 };
 use hub_core::transaction::TransactionId;
 use hub_storage::postgres::{DeadLetterNotice, Outbox, Outgoing};
@@ -213,6 +213,60 @@ async fn claims_that_nobody_got_are_given_back() {
     assert_eq!(proxy.cuts(), 1);
     wait_until("the message can be claimed", || async { !node.claim("target", 1).await.is_empty() }).await;
     db.assert_counters_match().await;
+    node.stop().await;
+}
+
+fn take_one(lease: Duration) -> Take {
+    Take { target: service("target"), count: 1, max_bytes: u64::MAX, lease }
+}
+
+/// Waits until the only lease that was granted is released, and has used no retry.
+async fn wait_until_released(db: &TestDatabase) {
+    let ended = "SELECT count(*) FROM deliveries WHERE target = 'target' AND attempt = 1 AND owner IS NULL";
+    wait_until("the lease has ended", || async { db.query_i64(ended).await == 1 }).await;
+    assert_eq!(db.query_i64("SELECT sum(retry_count) FROM deliveries").await, 0, "it has expired");
+    db.assert_counters_match().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_that_no_consumer_got_is_released_after_an_outage_that_outlasts_it() {
+    let (db, proxy, node) = behind_proxy().await;
+    node.accept(node.message("target")).await.unwrap();
+    let lease = Duration::from_millis(100);
+
+    proxy.cut_response_to(COMMIT, true);
+    let lost = node.store.take(take_one(lease), deadline()).await;
+    assert!(matches!(lost, Err(StoreError::Unknown(_))), "{lost:?}");
+    let overdue =
+        "SELECT count(*) FROM deliveries WHERE owner = 0 AND lease_end < now() - interval '1 second'";
+    wait_until("the outage has outlasted the lease", || async { db.query_i64(overdue).await == 1 }).await;
+    proxy.set_down(false);
+
+    wait_until_released(&db).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_that_is_committed_after_its_deadline_is_released() {
+    let db = TestDatabase::migrated().await;
+    let node = Node::start(&db.url, 1);
+    node.accept(node.message("target")).await.unwrap();
+    // Like a slow standby, this holds up the commit, also after the node has closed its connection.
+    db.sql(
+        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql SET client_connection_check_interval = 0 \
+         AS $$ BEGIN PERFORM pg_sleep(2.5); RETURN NULL; END $$; \
+         CREATE CONSTRAINT TRIGGER slow AFTER UPDATE ON deliveries INITIALLY DEFERRED \
+         FOR EACH ROW WHEN (NEW.owner = 0) EXECUTE FUNCTION slow()",
+    )
+    .await;
+
+    let lost = node
+        .store
+        .take(take_one(Duration::from_secs(3_600)), deadline_in(&node, Duration::from_secs(1)))
+        .await;
+    assert!(matches!(lost, Err(StoreError::Unknown(_))), "{lost:?}");
+
+    wait_until_released(&db).await;
     node.stop().await;
 }
 

@@ -176,7 +176,7 @@ async fn a_consumer_that_always_dies_leads_to_a_dead_letter_and_holds_up_no_othe
 }
 
 #[tokio::test]
-async fn a_take_with_an_unknown_outcome_is_not_repeated_and_its_lease_expires() {
+async fn a_take_with_an_unknown_outcome_fails_the_receive_and_leases_nothing_more() {
     let harness = Harness::new().await;
     let ids = [harness.send().await, harness.send().await];
     harness
@@ -187,10 +187,6 @@ async fn a_take_with_an_unknown_outcome_is_not_repeated_and_its_lease_expires() 
     assert!(matches!(received, Err(StoreError::Unknown(_))), "{received:?}");
     assert_eq!(harness.embedded.record(ids[0]).await.status, Status::Delivering);
     assert_eq!(harness.embedded.record(ids[1]).await.status, Status::Pending);
-
-    harness.embedded.log.set_faults(|_| None);
-    harness.embedded.clock.advance(LEASE);
-    assert_eq!(harness.receive().await, Some((ids[0], 2)));
 }
 
 #[tokio::test]

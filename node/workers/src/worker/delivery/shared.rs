@@ -117,6 +117,10 @@ impl DeliverySlots for Handle {
     fn may_log_flows(&self) -> bool {
         self.0.registry.borrow().formats >= Formats::V0_6
     }
+
+    fn may_tag_takes(&self) -> bool {
+        self.0.registry.borrow().formats >= Formats::V0_7
+    }
 }
 
 /// The state behind every [`Handle`].

@@ -219,7 +219,7 @@ impl CommandGenerator {
                     max_bytes: (*bytes).into(),
                     lease: Duration::from_secs(8),
                 };
-                Command::Take { take, aging_interval: Duration::from_secs(1), plan: None }
+                Command::Take { take, aging_interval: Duration::from_secs(1), plan: None, tag: None }
             }
             Op::Ack(all) => Command::Ack(all.iter().map(|number| Ack::new(id(*number))).collect()),
             Op::ClaimOne(number) => {
