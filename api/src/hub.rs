@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use crate::audit_quota::AuditQuota;
 use crate::auth::Access;
 use crate::current_stats::CurrentStats;
+use crate::dead_letter_limit::DeadLetterLimit;
 use crate::held_counts::HeldCounts;
 use crate::load::{LoadShedder, ShedClass};
 use crate::metrics::Metrics;
@@ -134,6 +135,7 @@ pub struct Hub {
     /// What the nodes have last said, and when.
     current_stats: tokio::sync::Mutex<Option<(Instant, Arc<CurrentStats>)>>,
     pub(crate) held_counts: tokio::sync::Mutex<HeldCounts>,
+    pub(crate) dead_letter_limit: DeadLetterLimit,
     pub(crate) backups: Arc<dyn Backups>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) ids: Arc<dyn IdSource>,
@@ -165,6 +167,7 @@ impl Hub {
 
         Ok(Arc::new(Self {
             load: LoadShedder::new(ports.options.clone(), metrics.in_flight.clone()),
+            dead_letter_limit: DeadLetterLimit::register(&ports.registry)?,
             store: ports.store,
             consumer_queue: ports.consumer_queue,
             consumers: ports.consumers,

@@ -5,6 +5,7 @@ pub mod auth;
 mod branch_vote;
 mod challenge;
 mod current_stats;
+mod dead_letter_limit;
 pub mod enums;
 mod extract;
 pub mod health;

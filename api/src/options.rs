@@ -17,6 +17,8 @@ pub struct Options {
     pub rates: Rates,
     /// The limits that the store puts on each backlog, for dry runs.
     pub backlog: BacklogLimits,
+    /// The limit on the bytes of all dead letters, at which messages are refused; none by default.
+    pub dead_letter_bytes: Option<u64>,
     /// Age at which a message that is still open becomes a dead letter, unless its target says otherwise;
     /// default 7 days.
     pub max_age: Duration,
@@ -83,6 +85,7 @@ impl Default for Options {
             limits: Limits::default(),
             rates: Rates::default(),
             backlog: BacklogLimits::default(),
+            dead_letter_bytes: None,
             default_max_concurrency: None,
             delivery_slots: 1_024,
             retention: Duration::from_secs(7 * 24 * 3600),

@@ -149,6 +149,14 @@ groups:
             {{ with $labels.service }}{{ $value }} messages to `{{ . }}` were given up{{ else }}No leader reports
             dead letters{{ end }}
 
+      - alert: MessageHubDeadLettersNearLimit
+        expr: max by (namespace) (hub_dead_letter_limit_ratio) >= 0.5
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Dead letters take {{ $value | humanizePercentage }} of the limit at which messages are refused
+
       - alert: MessageHubBreakerOpen
         expr: max by (namespace, service) (hub_breaker_state) == 2
         for: 5m

@@ -49,6 +49,7 @@ const SEND: &[Code] = &[
     code::UNKNOWN_TARGET,
     code::KEY_REUSED,
     code::BACKLOG_FULL,
+    code::DEAD_LETTERS_FULL,
     code::RATE_LIMITED,
     code::TYPE_REFUSED,
     code::ACCESS_DENIED,

@@ -21,8 +21,7 @@ use hub_core::port::{
     ClusterError, ClusterStatus, Committed, Consistency, DeadLetterOutcome, Entry, Erasure, Group,
     GroupStatus, HealthReports, HeartbeatError, Heartbeats, IdSource, KeyUse, Leadership, LiveBreaker,
     MemoryMachine, MessageStore, NodeStatus, PeerQueryError, PeerWindow, ProposeError, QuorumCheck,
-    ReadError, Readiness, Replicator, RetentionCutoff, RetryScope, Role, StoreError, Submitted, SweepReport,
-    Trouble,
+    ReadError, Readiness, Replicator, RetryScope, Role, StoreError, Submitted, SweepReport, Trouble,
 };
 use hub_core::registry::CheckKind;
 use hub_core::time::{Moment, Timestamp};
@@ -108,6 +107,7 @@ pub struct FakeStore {
     /// Changes each message as soon as it is accepted.
     pub on_accept: Mutex<Option<fn(&mut Record)>>,
     pub depth: AtomicU64,
+    pub head_wait_times: Mutex<Vec<(ServiceName, Duration)>>,
     /// Messages that are missing in `depth` until the node has caught up.
     pub lag: AtomicU64,
     /// Milliseconds by which the cluster's time, and so this store's, is ahead of the true date.
@@ -435,7 +435,7 @@ impl MessageStore for FakeStore {
     }
 
     async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
-        Ok(Vec::new())
+        Ok(self.head_wait_times.lock().clone())
     }
 
     async fn sweep(
@@ -450,16 +450,19 @@ impl MessageStore for FakeStore {
 
     async fn dead_letter_sizes(
         &self,
-        _: &ServiceName,
-        _: Option<MessageId>,
-        _: u32,
+        target: &ServiceName,
+        before: Option<MessageId>,
+        limit: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError> {
-        panic!("no request does this")
+        let records = self.records.lock();
+        let older = records.iter().rev().filter(|(id, _)| before.is_none_or(|before| **id < before));
+        let dead = older.filter(|(_, one)| one.status == Status::DeadLetter && one.message.target == *target);
+        Ok(dead.take(limit as usize).map(|(id, one)| (*id, one.message.content.len() as u64)).collect())
     }
 
     async fn drop_dead_letters(
         &self,
-        _: RetentionCutoff,
+        _: Duration,
         _: u32,
         _: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {

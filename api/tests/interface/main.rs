@@ -20,6 +20,7 @@ mod browsers;
 mod clients;
 mod conditions;
 mod consumers;
+mod dead_letter_limit;
 mod dead_letters;
 mod document;
 mod dry_runs;

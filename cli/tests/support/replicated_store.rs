@@ -14,8 +14,8 @@ use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, BacklogSize, CancelOutcome, Clock, Consistency,
-    DeadLetterOutcome, Erasure, KeyUse, MessageStore, Replicator, RetentionCutoff, RetryScope, StoreError,
-    Submitted, SweepReport,
+    DeadLetterOutcome, Erasure, KeyUse, MessageStore, Replicator, RetryScope, StoreError, Submitted,
+    SweepReport,
 };
 use hub_raft::{
     ClusterKey, ControlGroup, Group, GroupOptions, JoinClient, JoinRequest, MemoryOptions, Profile,
@@ -334,11 +334,11 @@ impl MessageStore for ViaFollower {
 
     async fn drop_dead_letters(
         &self,
-        surplus: RetentionCutoff,
+        age: Duration,
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
-        self.leader.drop_dead_letters(surplus, limit, deadline).await
+        self.leader.drop_dead_letters(age, limit, deadline).await
     }
 }
 

@@ -4,6 +4,7 @@
 use super::State;
 use crate::id::ServiceName;
 use crate::message::NewMessage;
+use crate::registry::Service;
 use crate::topic::MetadataValues;
 
 impl State {
@@ -25,11 +26,20 @@ impl State {
         if message.ordering_key.is_none() {
             return Vec::new();
         }
+        self.subscribers_where(message, Service::is_strict)
+    }
 
+    /// Those of the subscribers that would get a copy of this message for which `is_wanted` holds.
+    #[must_use]
+    pub fn subscribers_where(
+        &self,
+        message: &NewMessage,
+        is_wanted: impl Fn(&Service) -> bool,
+    ) -> Vec<&ServiceName> {
         let subscriptions = self.subscriptions.get(&message.target).into_iter().flatten();
         subscriptions
             .filter(|(name, subscription)| {
-                self.services.get(*name).filter(|service| service.is_strict()).is_some_and(|service| {
+                self.services.get(*name).filter(|service| is_wanted(service)).is_some_and(|service| {
                     let metadata = MetadataValues::parse(message.metadata.as_deref());
                     subscription.selects(service, &message.message_type, &metadata)
                         && !self.access.withholds_copies(name, &message.target)

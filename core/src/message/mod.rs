@@ -3,8 +3,8 @@
 mod aging;
 mod blocked_key;
 mod correlation;
-mod dead_letter_budget;
 mod dead_letter_group;
+mod dead_letter_space;
 mod derivation;
 mod derived_id;
 mod draft;
@@ -20,8 +20,8 @@ mod template;
 
 pub use aging::{AGING_INTERVAL, PriorityRange, priority_ranges};
 pub use blocked_key::{BlockCause, BlockedKey, BlockedKeyCount};
-pub use dead_letter_budget::DeadLetterBudget;
 pub use dead_letter_group::{DeadGroup, DeadGroups};
+pub use dead_letter_space::{DeadLetterLoad, DeadLetterSpace};
 pub use derivation::Derivation;
 pub(crate) use derived_id::hash_parts;
 pub use derived_id::{derived_id, late_due_time};

@@ -184,25 +184,6 @@ pub struct SweepReport {
     pub next: Option<Timestamp>,
 }
 
-/// Which dead letters are kept.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DeadLetterLimits {
-    /// Those that are not older than this. No limit if `None`.
-    pub age: Option<Duration>,
-    /// Up to this many bytes together; see [`DeadLetterBudget`](crate::message::DeadLetterBudget). No limit
-    /// if `None`.
-    pub bytes: Option<u64>,
-}
-
-/// Dead letters that are no longer kept.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RetentionCutoff {
-    /// Those that became dead letters at least this long ago.
-    OlderThan(Duration),
-    /// Those of one target: this message and all that were accepted before it.
-    UpTo(ServiceName, MessageId),
-}
-
 /// The messages of a target that wait only for their next retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum RetryScope {
@@ -475,12 +456,12 @@ pub trait MessageStore: Send + Sync + 'static {
         limit: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError>;
 
-    /// Deletes up to `limit` dead letters, beginning with those that were accepted first, and returns how
-    /// many of each target. Those that block their ordering keys stay. Done by the node in charge, as for
-    /// [`Self::sweep`].
+    /// Deletes up to `limit` messages that have been dead letters for at least `age`, beginning with those
+    /// that were accepted first, and returns how many of each target. Those that block their ordering keys
+    /// stay. Done by the node in charge, as for [`Self::sweep`].
     async fn drop_dead_letters(
         &self,
-        cutoff: RetentionCutoff,
+        age: Duration,
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError>;

@@ -51,8 +51,8 @@ pub use health::{
 pub use markers::{ControlReader, MarkerStatus, MarkerStore};
 pub use message_replicas::{MessageReplicas, NoReplicas};
 pub use message_store::{
-    AcceptMode, AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, CancelOutcome, Consistency, DeadLetterLimits,
-    DeadLetterOutcome, Erasure, KeyUse, MessageStore, RetentionCutoff, RetryScope, StoreError, SweepReport,
+    AcceptMode, AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, CancelOutcome, Consistency, DeadLetterOutcome,
+    Erasure, KeyUse, MessageStore, RetryScope, StoreError, SweepReport,
 };
 pub use replicator::{Committed, Leadership, ProposeError, ReadError, Replicator, Stamper};
 pub use shared_cache::{CacheError, SharedCache, is_cacheable};

@@ -33,6 +33,8 @@ tests:
         values: 0x240
       - series: hub_service_dead_letters{job="message-hub", instance="a", service="(others)"}
         values: 0x240
+      - series: hub_dead_letter_limit_ratio{job="message-hub", instance="a"}
+        values: 0.4x240
       # Senders may take a while to decide.
       - series: hub_held_message_oldest_undecided_seconds{job="message-hub", instance="a"}
         values: 60x240
@@ -73,6 +75,7 @@ tests:
       - {alertname: MessageHubMessagesWait, eval_time: 55m, exp_alerts: []}
       - {alertname: MessageHubMessagesHeld, eval_time: 55m, exp_alerts: []}
       - {alertname: MessageHubDeadLetters, eval_time: 55m, exp_alerts: []}
+      - {alertname: MessageHubDeadLettersNearLimit, eval_time: 55m, exp_alerts: []}
       - {alertname: MessageHubBreakerOpen, eval_time: 55m, exp_alerts: []}
       - {alertname: MessageHubTransactionsInDoubt, eval_time: 55m, exp_alerts: []}
       - {alertname: MessageHubTransactionsStuck, eval_time: 52m, exp_alerts: []}
@@ -139,6 +142,8 @@ tests:
         values: 0x240
       - series: hub_service_dead_letters{job="message-hub", instance="a", service="story"}
         values: 7x240
+      - series: hub_dead_letter_limit_ratio{job="message-hub", instance="a"}
+        values: 0.75x240
       - series: hub_breaker_state{job="message-hub", instance="a", service="story"}
         values: 2x240
       - series: hub_transaction_oldest_in_doubt_seconds{job="message-hub", instance="a"}
@@ -212,6 +217,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, service: story}
             exp_annotations: {summary: 7 messages to `story` were given up}
+      - alertname: MessageHubDeadLettersNearLimit
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: Dead letters take 75% of the limit at which messages are refused}
       - alertname: MessageHubBreakerOpen
         eval_time: 50m
         exp_alerts:

@@ -92,6 +92,16 @@ def test_services_in_trouble(nodes: list[Node], prometheus: Prometheus) -> None:
     fires(prometheus, "MessageHubMessagesWait", service="search")
 
 
+def test_dead_letters_that_take_half_of_their_limit(tmp_path: Path) -> None:
+    limit = {"MESSAGE_HUB_MESSAGES__DEAD_LETTER_BYTES": "16MiB"}
+    with cluster(tmp_path, [limit]) as nodes, watching(tmp_path / "prometheus", nodes) as prometheus:
+        register(nodes[0], {"archive": Service(lambda _path: 400)})
+        sender = Sender(nodes[0])
+        for _ in range(20):
+            assert sender.send("archive", "x" * 500_000) == 202
+        fires(prometheus, "MessageHubDeadLettersNearLimit")
+
+
 def test_a_dead_letter_of_a_strict_service(nodes: list[Node], prometheus: Prometheus) -> None:
     register(nodes[0], {"ledger": Service(lambda _path: 400)})
     command(nodes[0], "services", "register", "ledger", "--ordering", "strict")

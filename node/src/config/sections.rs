@@ -7,7 +7,7 @@ use std::time::Duration;
 use hub_core::breaker;
 use hub_core::control::{Formats, State};
 use hub_core::history::HistoryLimit;
-use hub_core::port::{BacklogLimits, BacklogSize, DeadLetterLimits};
+use hub_core::port::{BacklogLimits, BacklogSize};
 use hub_outbound::Proxies;
 use hub_storage::rabbitmq::Prefix;
 use hub_storage::sqlite::DiskLimit;
@@ -214,8 +214,8 @@ settings! {
         key_retention: Duration = reload "24h",
         /// How long dead letters are kept, unless they are replayed or discarded; at least 1h. 0: forever.
         dead_letter_retention: Duration = reload "30d",
-        /// Limit on content and metadata of all dead letters; at least 16MiB. The largest service loses its
-        /// oldest. 0: no limit.
+        /// Limit on content and metadata of all dead letters; at least 16MiB. At the limit, new messages for
+        /// the services with the most are refused while these fail. 0: no limit.
         dead_letter_bytes: ByteSize = reload "4GiB",
         /// How long the record of what operators did is kept.
         audit_retention: Duration = reload "365d",
@@ -536,13 +536,16 @@ impl Messages {
         (count > 0).then_some(BacklogSize { count, bytes })
     }
 
-    /// Which dead letters are kept.
+    /// How long dead letters are kept; for ever if `None`.
     #[must_use]
-    pub fn dead_letters(&self) -> DeadLetterLimits {
-        DeadLetterLimits {
-            age: (!self.dead_letter_retention.is_zero()).then_some(self.dead_letter_retention),
-            bytes: (self.dead_letter_bytes.0 > 0).then_some(self.dead_letter_bytes.0),
-        }
+    pub fn dead_letter_age_limit(&self) -> Option<Duration> {
+        (!self.dead_letter_retention.is_zero()).then_some(self.dead_letter_retention)
+    }
+
+    /// The limit on the bytes of all dead letters, if there is one.
+    #[must_use]
+    pub fn dead_letter_byte_limit(&self) -> Option<u64> {
+        (self.dead_letter_bytes.0 > 0).then_some(self.dead_letter_bytes.0)
     }
 
     /// How much of the disk stays free.

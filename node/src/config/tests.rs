@@ -446,8 +446,9 @@ fn dead_letters_are_kept_for_a_month_or_for_ever() {
         load(&Inputs { file: Some(empty.path().into()), env: env(pairs), ..Inputs::default() })
     };
     let kept = |pairs| {
-        let limits = with(pairs).unwrap().config.messages.dead_letters();
-        (limits.age.map(|age| age.as_secs() / 3_600), limits.bytes)
+        let loaded = with(pairs).unwrap();
+        let messages = &loaded.config.messages;
+        (messages.dead_letter_age_limit().map(|age| age.as_secs() / 3_600), messages.dead_letter_byte_limit())
     };
     assert_eq!(kept(&[]), (Some(30 * 24), Some(4 << 30)));
     assert_eq!(kept(&[(AGE, "90d"), (BYTES, "20GiB")]), (Some(90 * 24), Some(20 << 30)));

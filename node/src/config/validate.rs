@@ -168,10 +168,10 @@ fn check_ranges(config: &Config, validator: &mut Validator<'_>) {
     validator.count("messages.max_content_bytes", config.messages.max_content_bytes.0, 1, MAX_CONTENT_BYTES);
     validator.duration("messages.max_age", config.messages.max_age, 60 * second, 365 * DAY);
     validator.duration("messages.retention", config.messages.retention, second, 3650 * DAY);
-    let dead = config.messages.dead_letters();
-    let age = dead.age.is_none_or(|age| (3600 * second..=3650 * DAY).contains(&age));
+    let age =
+        config.messages.dead_letter_age_limit().is_none_or(|age| (3600 * second..=3650 * DAY).contains(&age));
     validator.require(age, "messages.dead_letter_retention", "must be 0, or between 1h and 3650days");
-    let bytes = dead.bytes.is_none_or(|bytes| bytes >= 16 << 20);
+    let bytes = config.messages.dead_letter_byte_limit().is_none_or(|bytes| bytes >= 16 << 20);
     validator.require(bytes, "messages.dead_letter_bytes", "must be 0, or at least 16MiB");
     validator.duration("messages.audit_retention", config.messages.audit_retention, DAY, 36_500 * DAY);
     validator.count("messages.backlog_limit", config.messages.backlog_limit, 1, 1 << 40);

@@ -36,6 +36,7 @@ const TRAFFIC_TASK: TaskKind =
 /// How often the store's counters are read for the traffic of the last hour.
 const TRAFFIC_INTERVAL: Duration = Duration::from_secs(60);
 const OUTBOX_INTERVAL: Duration = Duration::from_secs(10);
+const DEAD_LETTER_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The parts that the interface shows and controls.
 pub(crate) struct Parts {
@@ -124,7 +125,7 @@ pub(crate) fn start(
     context.tasks.spawn_restarting(TRAFFIC_TASK, move |_| {
         let counted = Arc::clone(&counted);
         async move {
-            tokio::join!(sample_traffic(&counted), sample_outboxes(&counted));
+            tokio::join!(sample_traffic(&counted), sample_outboxes(&counted), sample_dead_letters(&counted));
             Ok(())
         }
     });
@@ -158,6 +159,7 @@ fn options(config: &Config) -> Options {
         rates: cache::rates(&config.limits),
         max_age: config.messages.max_age,
         backlog: config.messages.backlog(),
+        dead_letter_bytes: config.messages.dead_letter_byte_limit(),
         retention: config.messages.retention,
         transaction_timeout: config.transactions.timeout,
         max_transactions: config.transactions.max_open,
@@ -192,6 +194,15 @@ async fn sample_outboxes(hub: &Hub) {
     loop {
         tokio::time::sleep(OUTBOX_INTERVAL).await;
         hub.sample_outboxes().await;
+    }
+}
+
+async fn sample_dead_letters(hub: &Hub) {
+    loop {
+        if let Err(error) = hub.sample_dead_letters().await {
+            tracing::debug!(%error, "the size of the dead letters is out of date: the store does not answer");
+        }
+        tokio::time::sleep(DEAD_LETTER_INTERVAL).await;
     }
 }
 

@@ -112,9 +112,10 @@ pub(crate) fn start(
     let health = start_health_checks(context, &ports, outbound)?;
     let retention = context.settings.select(|config| config.messages.retention);
     let audit_retention = context.settings.select(|config| config.messages.audit_retention);
-    let dead_letters = context.settings.select(|config| config.messages.dead_letters());
+    let dead_letter_retention = context.settings.select(|config| config.messages.dead_letter_age_limit());
     let slots = handle.clone();
-    let mut sweeper = sweeper::Options { retention, audit_retention, dead_letters, ..Default::default() };
+    let mut sweeper =
+        sweeper::Options { retention, audit_retention, dead_letter_retention, ..Default::default() };
     // A sweep of the built-in store is a log entry, which all other writes wait for.
     if context.config.postgres.url.is_some() {
         sweeper.max_limit = 32_000;

@@ -1,9 +1,8 @@
-//! Finds and deletes dead letters that are no longer kept.
+//! Reads the sizes of dead letters, and deletes those that are too old.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::port::RetentionCutoff;
 use uuid::Uuid;
 
 use super::error::PgError;
@@ -28,14 +27,6 @@ pub(super) const DROP_OLDER: &str = concat!(
       AND (SELECT l.id FROM key_locks l WHERE l.id = e.id) IS NULL ORDER BY e.status, e.id LIMIT $1),\n",
     include_str!("sql/drop_dead_letters.sql")
 );
-/// Deletes those of the target $3 with ids up to $4.
-pub(super) const DROP_UP_TO: &str = concat!(
-    "WITH old AS MATERIALIZED (SELECT e.id FROM endings e \
-      WHERE e.status = 'dead_letter' AND (e.target, e.id) >= ($3, '00000000-0000-0000-0000-000000000000') \
-      AND (e.target, e.id) <= ($3, $4::uuid) \
-      AND (SELECT l.id FROM key_locks l WHERE l.id = e.id) IS NULL ORDER BY e.target, e.id LIMIT $1),\n",
-    include_str!("sql/drop_dead_letters.sql")
-);
 
 /// The sizes of dead letters; see the port.
 pub(super) async fn sizes(
@@ -56,16 +47,12 @@ pub(super) async fn sizes(
 /// Deletes dead letters; see the port.
 pub(super) async fn drop_dead_letters(
     inner: &Inner,
-    cutoff: RetentionCutoff,
+    age: Duration,
     limit: u32,
     deadline: Instant,
 ) -> Result<Vec<(ServiceName, u64)>, PgError> {
     let shard = inner.shards.acquire();
-    let query = |statement: &'static str| sqlx::query(statement).bind(i64::from(limit)).bind(shard.number);
-    let query = match cutoff {
-        RetentionCutoff::OlderThan(age) => query(DROP_OLDER).bind(row::millis(age)),
-        RetentionCutoff::UpTo(target, id) => query(DROP_UP_TO).bind(target.as_str().to_owned()).bind(id.0),
-    };
+    let query = sqlx::query(DROP_OLDER).bind(i64::from(limit)).bind(shard.number).bind(row::millis(age));
     let rows = inner.work.write("deleting old dead letters", deadline, query).await?;
     inner.shards.release(shard);
     let count = |row| Ok(row::get::<i64>(row, "count")?.cast_unsigned());

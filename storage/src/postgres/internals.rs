@@ -39,7 +39,7 @@ pub fn session_settings() -> String {
 
 /// The statements that read large tables, each with a name.
 #[must_use]
-pub fn statements() -> [(&'static str, &'static str); 68] {
+pub fn statements() -> [(&'static str, &'static str); 67] {
     static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None, &Floors::default()));
     [
         ("promote", PROMOTE.as_str()),
@@ -87,7 +87,6 @@ pub fn statements() -> [(&'static str, &'static str); 68] {
         ("dead groups of one", dead_letter_groups::GROUP_FOR_TARGET),
         ("dead letter sizes", dead_letter_retention::SELECT_SIZES),
         ("drop old dead letters", dead_letter_retention::DROP_OLDER),
-        ("drop dead letters of one", dead_letter_retention::DROP_UP_TO),
         ("count due", queue_reader::COUNT_DUE.as_str()),
         ("sum scheduled", queue_reader::SUM_SCHEDULED.as_str()),
         ("subtract unscheduled", queue_reader::SUBTRACT_UNSCHEDULED.as_str()),
@@ -130,7 +129,6 @@ pub fn statements_with_indexes() -> Vec<(String, &'static str)> {
         (dead_letter_groups::HAS_MORE_FOR_TARGET.to_owned(), "endings_dead"),
         (dead_letter_retention::SELECT_SIZES.to_owned(), "endings_dead"),
         (dead_letter_retention::DROP_OLDER.to_owned(), "endings_status"),
-        (dead_letter_retention::DROP_UP_TO.to_owned(), "endings_dead"),
         (key_locks::EXPIRE.to_owned(), "key_locks_end"),
         (blocked_keys::COUNT.to_owned(), "deliveries_head"),
         (queue_reader::COUNT_DUE.clone(), "deliveries_due"),

@@ -15,7 +15,7 @@ use hub_core::message::{
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogSize, CancelOutcome, Claimed, Consistency,
     DeadLetterOutcome, DeliveryQueue, Erasure, FreeSlots, HeldMessage, HoldResolution, KeyUse, MessageStore,
-    QueueSignal, RetentionCutoff, RetryScope, StoreError, SweepReport, TransactionStore,
+    QueueSignal, RetryScope, StoreError, SweepReport, TransactionStore,
 };
 use hub_core::time::Timestamp;
 use uuid::Uuid;
@@ -340,11 +340,11 @@ impl MessageStore for Store {
 
     async fn drop_dead_letters(
         &self,
-        cutoff: RetentionCutoff,
+        age: Duration,
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
-        dead_letter_retention::drop_dead_letters(&self.inner, cutoff, limit, deadline)
+        dead_letter_retention::drop_dead_letters(&self.inner, age, limit, deadline)
             .await
             .map_err(PgError::into_read_error)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use hub_core::delivery::{Ack, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::MessageId;
 use hub_core::message::{BlockCause, BlockedKey, BlockedKeyCount, NewMessage, Status};
-use hub_core::port::{AcceptMode, AcceptRefusal, AckOutcome, RetentionCutoff};
+use hub_core::port::{AcceptMode, AcceptRefusal, AckOutcome};
 
 use super::fixtures::{LEASE, MAX_AGE, service};
 use super::order::TARGET;
@@ -117,12 +117,10 @@ pub(super) async fn an_ack_after_the_last_lease_delivers_the_dead_letter_and_fre
 }
 
 pub(super) async fn no_age_or_retention_ends_a_strict_key(harness: &Harness) -> CaseResult {
-    let [dead, behind] = harness.block_key().await?;
+    let [_, behind] = harness.block_key().await?;
 
     harness.sweep_after(2 * MAX_AGE).await?;
-    for cutoff in [RetentionCutoff::OlderThan(HOUR), RetentionCutoff::UpTo(service(TARGET)?, dead)] {
-        ensure_eq!(harness.store.drop_dead_letters(cutoff, 10, harness.deadline()).await?, [], "dropped");
-    }
+    ensure_eq!(harness.store.drop_dead_letters(HOUR, 10, harness.deadline()).await?, [], "dropped");
 
     ensure_eq!(
         harness.store.dead_letter_sizes(&service(TARGET)?, None, 10).await?,

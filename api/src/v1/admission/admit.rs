@@ -10,7 +10,7 @@ use hub_core::control;
 use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
 use hub_core::message::{Draft, IdempotencyKey, Message, MessageContext, NewMessage};
-use hub_core::port::{AcceptRefusal, KeyUse, ReadError};
+use hub_core::port::{KeyUse, ReadError};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use hub_core::trace::from_request_headers;
@@ -18,6 +18,7 @@ use hub_core::transaction::TransactionId;
 
 use super::attach::bind_to_transaction;
 use super::repeat::{match_repeats, message_fingerprint};
+use super::room::SubscriberBacklogs;
 use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
@@ -110,8 +111,9 @@ pub(crate) struct LookupCache {
     refreshed: Option<Result<(), ReadError>>,
     /// Whether the caller may send in each transaction.
     transactions: BTreeMap<TransactionId, Result<(), Problem>>,
-    /// Whether the backlog of each strict subscriber is full.
-    subscribers: BTreeMap<ServiceName, Option<AcceptRefusal>>,
+    subscribers: SubscriberBacklogs,
+    /// Whether the hub sends the message later, so that the present dead letters say nothing about it.
+    is_template: bool,
     /// The message that the request sends again.
     original: Option<Message>,
 }
@@ -123,6 +125,7 @@ impl LookupCache {
             refreshed: None,
             transactions: BTreeMap::new(),
             subscribers: BTreeMap::new(),
+            is_template: false,
             original: None,
         }
     }
@@ -130,6 +133,11 @@ impl LookupCache {
     /// For a request that may send a message again.
     pub(crate) fn with_original(hub: &Hub, original: Option<Message>) -> Self {
         Self { original, ..Self::new(hub) }
+    }
+
+    /// For the message of a saga or a schedule.
+    pub(super) fn for_template(hub: &Hub) -> Self {
+        Self { is_template: true, ..Self::new(hub) }
     }
 
     /// Leaves the access rules to the caller.
@@ -288,7 +296,7 @@ impl<'a> Admission<'a> {
                 }
 
                 if target.accepts(&message.message_type) {
-                    self.full_subscriber(message, cache).await?
+                    self.check_room(message, cache).await?
                 } else {
                     Some(type_rejected(&target, &message.message_type))
                 }
@@ -298,7 +306,7 @@ impl<'a> Admission<'a> {
                 if is_publication || cache.state.deleted_topics.contains_key(&message.target) {
                     cache.state.mark_publication(message);
                 }
-                None
+                self.check_room(message, cache).await?
             }
             None if is_publication => Some(unknown_topic(&message.target)),
             None if cache.state.deleted_topics.contains_key(&message.target) => {
@@ -386,25 +394,19 @@ impl<'a> Admission<'a> {
         Some(stored)
     }
 
-    /// The refusal of a publication for which a strict subscriber has no room. Once it is accepted, its copy
-    /// needs none.
-    async fn full_subscriber(
+    /// Why there is no room for a message that its target takes, if there is none.
+    async fn check_room(
         &self,
         message: &NewMessage,
         cache: &mut LookupCache,
     ) -> Result<Option<Problem>, Problem> {
-        for subscriber in cache.state.strict_subscribers(message) {
-            if !cache.subscribers.contains_key(subscriber) {
-                let refusal =
-                    self.hub.consumer_queue.backlog_refusal(subscriber, message.bytes(), self.deadline);
-                let refusal = self.hub.store_call(self.deadline, refusal).await.map_err(read_problem)?;
-                cache.subscribers.insert(subscriber.clone(), refusal);
-            }
-            if let Some(Some(refusal)) = cache.subscribers.get(subscriber) {
-                return Ok(Some(refusal.clone().into()));
-            }
+        let LookupCache { state, subscribers, .. } = cache;
+        let refusal = self.full_strict_subscriber(message, state, subscribers).await?;
+        // A correction takes the place of a dead letter.
+        if refusal.is_some() || cache.is_template || cache.original.is_some() {
+            return Ok(refusal);
         }
-        Ok(None)
+        self.full_dead_letters(message, state, subscribers).await
     }
 
     /// Fails unless the caller may send in this transaction.

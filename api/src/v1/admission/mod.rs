@@ -1,6 +1,7 @@
 //! The steps that every new message passes, whether it comes alone, in a batch or with a transaction:
 //!
-//! 1. `admit` checks its fields, its sender and its target.
+//! 1. `admit` checks its fields, its sender and its target, and asks `room` about subscribers and dead
+//!    letters.
 //! 2. `rate_limit` takes a permit for it.
 //! 3. `accept` stores it, unless `repeat` finds that an earlier request has, or `held_limit` finds no room.
 //! 4. `attach` adds it to its transaction, if it has one.
@@ -15,6 +16,7 @@ mod dry_run;
 mod held_limit;
 mod rate_limit;
 mod repeat;
+mod room;
 mod template;
 
 pub use accept::AcceptedView;

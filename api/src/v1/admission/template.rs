@@ -27,7 +27,7 @@ impl Admission<'_> {
         let text = message.get();
         let mut draft = Draft::parse(text).map_err(|error| not_json(text, error))?;
         complete(&mut draft.input);
-        let mut cache = LookupCache::new(self.hub);
+        let mut cache = LookupCache::for_template(self.hub);
         // The caller is about to register the target, perhaps with other message types.
         if let Some(target) = draft.input.target_service.as_deref().filter(|_| self.allow_unregistered) {
             cache.forget_service(target);

@@ -331,7 +331,11 @@ fn rejected_batch<T>(hub: &Hub, outcomes: &[Result<T, Problem>]) -> Problem {
 
     let causes: Vec<_> = bodies.iter().filter(|problem| problem.code() != code::BATCH_REFUSED).collect();
     let problem = match causes.first() {
-        Some(first) if causes.iter().all(|problem| problem.code() == code::BACKLOG_FULL) => {
+        Some(first)
+            if causes
+                .iter()
+                .all(|problem| [code::BACKLOG_FULL, code::DEAD_LETTERS_FULL].contains(&problem.code())) =>
+        {
             (*first).clone().with_code(code::BATCH_REFUSED)
         }
         _ => {

@@ -37,10 +37,11 @@ pub(super) const SLOW_THRESHOLD: Duration = Duration::from_secs(60);
 pub struct Finding {
     /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`,
     /// `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`,
-    /// `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-    /// `access_denied`, `outbox`, `refused`, `snoozed`, `undecided`, `unknown_transactions`,
-    /// `other_team` (only for a manager), or what messages wait for: `cluster_resume`, `registration`,
-    /// `service_resume`, `instance`, `circuit_breaker`, `tenant_paused` or `tenant_limit`.
+    /// `dead_letters`, `dead_letter_limit`, `blocked_keys`, `retry`, `backlog`, `backlog_full`,
+    /// `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `snoozed`, `undecided`,
+    /// `unknown_transactions`, `other_team` (only for a manager), or what messages wait for:
+    /// `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `tenant_paused` or
+    /// `tenant_limit`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.

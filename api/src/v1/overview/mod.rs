@@ -2,6 +2,7 @@
 //! hour.
 
 mod access;
+mod dead_letter_limit;
 mod failures;
 mod findings;
 mod other_teams;
@@ -146,6 +147,7 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     }
     findings.extend(outbox_findings(&current.outboxes, hub.clock.now()));
     findings.extend(refusals::findings(current.refusals, hub.clock.now()));
+    findings.extend(dead_letter_limit::findings(&hub.dead_letter_limit.status().load));
     findings.extend(shared_limits::findings(&hub, &control.state));
     for (name, backlog) in &backlogs {
         findings.extend(full_backlog(&hub, name, backlog, waits.get(name).copied()).await);

@@ -4,6 +4,7 @@ mod access;
 pub(crate) mod api;
 mod backfill;
 mod data_loss;
+mod dead_letter_limit;
 mod erasure;
 mod history;
 mod leases;

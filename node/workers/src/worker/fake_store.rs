@@ -13,8 +13,8 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, BackfillStore, Backlog, BacklogSize, CancelOutcome, Consistency,
-    DeadLetterOutcome, Erasure, HeldCopy, KeyUse, MessageStore, RetentionCutoff, RetryScope, StoreError,
-    SubscriptionId, SweepReport,
+    DeadLetterOutcome, Erasure, HeldCopy, KeyUse, MessageStore, RetryScope, StoreError, SubscriptionId,
+    SweepReport,
 };
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
@@ -56,7 +56,6 @@ pub(super) struct DeadLetter {
     pub(super) target: ServiceName,
     /// How long it has been dead.
     pub(super) age: Duration,
-    pub(super) bytes: u64,
 }
 
 /// The only target with a backlog.
@@ -231,28 +230,21 @@ impl MessageStore for FakeStore {
 
     async fn dead_letter_sizes(
         &self,
-        target: &ServiceName,
-        before: Option<MessageId>,
-        limit: u32,
+        _: &ServiceName,
+        _: Option<MessageId>,
+        _: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError> {
-        let dead = self.dead.lock();
-        let older = dead.iter().rev().filter(|(id, _)| before.is_none_or(|before| **id < before));
-        let own = older.filter(|(_, letter)| letter.target == *target);
-        Ok(own.take(limit as usize).map(|(id, letter)| (*id, letter.bytes)).collect())
+        panic!("no worker does this")
     }
 
     async fn drop_dead_letters(
         &self,
-        surplus: RetentionCutoff,
+        age: Duration,
         limit: u32,
         _: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
         let mut dead = self.dead.lock();
-        let goes = |id: &MessageId, letter: &DeadLetter| match &surplus {
-            RetentionCutoff::OlderThan(least) => letter.age >= *least,
-            RetentionCutoff::UpTo(target, last) => letter.target == *target && id <= last,
-        };
-        let old = dead.iter().filter(|(id, letter)| goes(id, letter)).map(|(id, _)| *id);
+        let old = dead.iter().filter(|(_, letter)| letter.age >= age).map(|(id, _)| *id);
         let old: Vec<MessageId> = old.take(limit as usize).collect();
         Ok(old.iter().map(|id| (dead.remove(id).unwrap().target, 1)).collect())
     }

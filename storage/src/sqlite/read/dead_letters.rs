@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{DeadGroup, DeadGroups};
-use hub_core::port::RetentionCutoff;
 use hub_core::target_reason;
 use hub_core::time::Timestamp;
 use sqlx::sqlite::SqliteRow;
@@ -74,9 +73,6 @@ const OLDER: &str = "SELECT m.id AS id, m.target_service AS target_service FROM 
      WHERE m.status IN ('dead_letter', 'cancelled', 'expired', 'discarded') AND m.status = 'dead_letter' \
       AND m.id <= ?1 AND m.processed_at <= ?2 \
       AND m.id NOT IN (SELECT id FROM key_locks) ORDER BY m.id LIMIT +?3";
-const UP_TO: &str = "SELECT m.id AS id, m.target_service AS target_service FROM messages m INDEXED BY messages_dead \
-     WHERE m.status = 'dead_letter' AND m.target_service = ?1 AND m.id <= ?2 \
-      AND m.id NOT IN (SELECT id FROM key_locks) ORDER BY m.id LIMIT +?3";
 
 impl Reader {
     /// Groups dead letters; see the port.
@@ -112,23 +108,17 @@ impl Reader {
         rows.iter().map(|row| Ok((column::message_id(row, "id")?, column::unsigned(row, "size")?))).collect()
     }
 
-    /// Up to `limit` dead letters that are no longer kept at `now`, the first accepted first, with their
-    /// targets.
+    /// Up to `limit` dead letters of at least this age, the first accepted first, with their targets.
     pub(in crate::sqlite) async fn dead_letters_past(
         &self,
-        cutoff: RetentionCutoff,
+        age: Duration,
         now: Timestamp,
         limit: u32,
     ) -> Result<Vec<(MessageId, ServiceName)>, DbError> {
-        let query = match &cutoff {
-            RetentionCutoff::OlderThan(age) => {
-                let died_by = now.minus(*age);
-                // No message is accepted after it has died, so the age limits the ids, too.
-                let up_to = first_id_at(died_by.plus(MAX_ID_TIME_SKEW + Duration::from_millis(1)));
-                sqlx::query(OLDER).bind(up_to).bind(died_by.as_millis())
-            }
-            RetentionCutoff::UpTo(target, id) => sqlx::query(UP_TO).bind(target.as_str()).bind(blob(*id)),
-        };
+        let died_by = now.minus(age);
+        // No message is accepted after it has died, so the age limits the ids, too.
+        let up_to = first_id_at(died_by.plus(MAX_ID_TIME_SKEW + Duration::from_millis(1)));
+        let query = sqlx::query(OLDER).bind(up_to).bind(died_by.as_millis());
         let rows = query.bind(limit).fetch_all(&self.up_to_date_pool().await?).await;
         let rows = rows.map_err(DbError::sql("looking for old dead letters"))?;
         rows.iter()

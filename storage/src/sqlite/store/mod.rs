@@ -32,7 +32,7 @@ use hub_core::message::{
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, BacklogSize, CancelOutcome, Clock,
     Consistency, DeadLetterOutcome, Erasure, IdSource, KeyUse, MessageReplicas, MessageStore, ProposeError,
-    ReadError, Replicator, RetentionCutoff, RetryScope, StoreError, Submitted, SweepReport,
+    ReadError, Replicator, RetryScope, StoreError, Submitted, SweepReport,
 };
 use hub_core::reloadable::Reloadable;
 pub use service::StoreService;
@@ -427,13 +427,13 @@ impl MessageStore for Store {
     /// Finds them here, and proposes their ids, so that every node deletes the same ones.
     async fn drop_dead_letters(
         &self,
-        cutoff: RetentionCutoff,
+        age: Duration,
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
         let inner = &self.inner;
         let Some(term) = inner.leader_term() else { return Ok(Vec::new()) };
-        let found = inner.ports.reader.dead_letters_past(cutoff, inner.ports.clock.now(), limit).await?;
+        let found = inner.ports.reader.dead_letters_past(age, inner.ports.clock.now(), limit).await?;
         if found.is_empty() {
             return Ok(Vec::new());
         }

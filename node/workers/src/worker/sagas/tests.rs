@@ -6,9 +6,7 @@ use hub_core::control::TransactionCommand;
 use hub_core::delivery::{Ack, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, SagaId, StepName};
 use hub_core::message::{self, Fingerprint, Template};
-use hub_core::port::{
-    BacklogLimits, Claimed, Consistency, ConsumerQueue, MessageStore, RetentionCutoff, Take,
-};
+use hub_core::port::{BacklogLimits, Claimed, Consistency, ConsumerQueue, MessageStore, Take};
 use hub_core::saga::{Cause, Definition, Limits, Outcome, Saga, Status, Step};
 use hub_storage::sqlite;
 
@@ -259,8 +257,7 @@ async fn a_stuck_saga_whose_dead_letter_is_deleted_sends_nothing_until_it_is_ret
     fixture.reject("do a").await;
     let message = fixture.reject("undo a").await;
     let stuck = fixture.reaches(Status::Stuck).await;
-    let cutoff = RetentionCutoff::UpTo("stock".parse().unwrap(), message);
-    fixture.store().drop_dead_letters(cutoff, 10, fixture.deadline()).await.unwrap();
+    fixture.store().drop_dead_letters(Duration::ZERO, 10, fixture.deadline()).await.unwrap();
 
     // A new leader finds nothing to do.
     let ports = fixture.harness.ports.clone();

@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hub_core::id::ServiceName;
-use hub_core::port::{
-    AuditLog, Clock, DeadLetterLimits, MessageStore, StoreError, SweepReport, TransactionStore,
-};
+use hub_core::port::{AuditLog, Clock, MessageStore, StoreError, SweepReport, TransactionStore};
 use hub_core::reloadable::Reloadable;
 use hub_core::time::Timestamp;
 use prometheus::{IntCounterVec, Opts};
@@ -47,8 +45,8 @@ pub struct Options {
     pub audit_retention: Reloadable<Duration>,
     /// How long the outcome of a transaction can be queried after its end; default 7 days.
     pub archive_retention: Duration,
-    /// Which dead letters are kept; default 30 days, 4 GiB.
-    pub dead_letters: Reloadable<DeadLetterLimits>,
+    /// How long dead letters are kept; default 30 days. For ever if `None`.
+    pub dead_letter_retention: Reloadable<Option<Duration>>,
     /// Maximum messages of each kind that one sweep ends; default 1,000.
     pub limit: u32,
     /// While sweeps are quick and leave more to do, their limit doubles up to this; default 1,000.
@@ -65,11 +63,7 @@ impl Default for Options {
             retention: Duration::from_secs(7 * 24 * 3600).into(),
             audit_retention: Duration::from_secs(365 * 24 * 3600).into(),
             archive_retention: Duration::from_secs(7 * 24 * 3600),
-            dead_letters: DeadLetterLimits {
-                age: Some(Duration::from_secs(30 * 24 * 3600)),
-                bytes: Some(4 << 30),
-            }
-            .into(),
+            dead_letter_retention: Some(Duration::from_secs(30 * 24 * 3600)).into(),
             limit: 1_000,
             max_limit: 1_000,
             max_interval: Duration::from_secs(5),
@@ -116,7 +110,7 @@ impl Options {
         for end in ["expired", "buried", "pruned"] {
             swept.get_metric_with_label_values(&[end])?;
         }
-        let dead_letters = DeadLetterRetention::new(self.dead_letters.clone(), &ports.metrics)?;
+        let dead_letters = DeadLetterRetention::new(self.dead_letter_retention.clone(), &ports.metrics)?;
         Ok(Sweeper { messages: MessageSweeper { options: self, ports, swept }, dead_letters })
     }
 

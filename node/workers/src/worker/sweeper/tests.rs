@@ -127,7 +127,7 @@ impl Harness {
             retention: HOUR.into(),
             audit_retention: (HOUR * 2).into(),
             archive_retention: HOUR * 3,
-            dead_letters: DeadLetterLimits::default().into(),
+            dead_letter_retention: None.into(),
             limit: 7,
             max_limit: 7,
             max_interval: HOUR,

@@ -36,61 +36,33 @@ fn nothing_is_dropped_before_an_upgrade_is_finished_nor_in_the_week_after() {
     assert_eq!(enforcement(&State { restore_hold, ..state }, end), Enforcement::Later, "restored");
 }
 
-/// Dead letters of 10 bytes, the first the oldest: it died `count` hours ago.
+/// Dead letters an hour apart, the first the oldest: it died `count` hours ago.
 fn dead(count: u32) -> BTreeMap<MessageId, DeadLetter> {
-    let letter = |number| DeadLetter {
-        target: "combat".parse().unwrap(),
-        age: HOUR * (count + 1 - number),
-        bytes: 10,
-    };
+    let letter = |number| DeadLetter { target: "combat".parse().unwrap(), age: HOUR * (count + 1 - number) };
     (1..=count).map(|number| (MessageId(Uuid::from_u128(number.into())), letter(number))).collect()
 }
 
-async fn round(limits: DeadLetterLimits, count: u32) -> (usize, [u64; 2]) {
-    let (store, registry, ports) = ports(dead(count));
+/// How many of 20 dead letters are left after a round, and how many it has counted as dropped.
+async fn round(retention: Option<Duration>) -> (usize, u64) {
+    let (store, registry, ports) = ports(dead(20));
     registry.send_replace(raised_cluster());
-    let mut dead_letters = DeadLetterRetention::new(limits.into(), &ports.metrics).unwrap();
+    let mut dead_letters = DeadLetterRetention::new(retention.into(), &ports.metrics).unwrap();
     assert_eq!(dead_letters.tick(&ports, 3).await, ROUND_INTERVAL);
-    assert_eq!(store.dead.lock().len(), count as usize, "the upgrade is not finished");
+    assert_eq!(store.dead.lock().len(), 20, "the upgrade is not finished");
     registry.send_replace(new_cluster());
     while dead_letters.tick(&ports, 3).await == BATCH_DELAY {}
     assert!(dead_letters.unlogged.is_empty(), "all of it is logged");
     let left = store.dead.lock();
-    let newest = dead(count).into_keys().rev().take(left.len());
+    let newest = dead(20).into_keys().rev().take(left.len());
     assert!(left.keys().rev().copied().eq(newest), "the newest stay");
-    (left.len(), ["age", "bytes"].map(|limit| dead_letters.dropped.with_label_values(&[limit]).get()))
+    (left.len(), dead_letters.dropped.get())
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_old_go_and_the_oldest_of_too_many() {
-    let of = |hours: Option<u32>, bytes| DeadLetterLimits { age: hours.map(|hours| HOUR * hours), bytes };
-    for (limits, count, expected) in [
-        (of(None, None), 20, (20, [0, 0])),
-        (of(Some(13), None), 20, (12, [8, 0])),
-        (of(None, Some(79)), 20, (7, [0, 13])),
-        (of(None, Some(80)), 20, (8, [0, 12])),
-        (of(Some(13), Some(100)), 20, (10, [8, 2])),
-        (of(Some(21), Some(200)), 20, (20, [0, 0])),
-        (of(None, Some(50_010)), MAX_PAGE_SIZE + 7, (5_001, [0, 6])),
-        (of(Some(1), Some(1)), 0, (0, [0, 0])),
-    ] {
-        assert_eq!(round(limits, count).await, expected, "{limits:?} of {count}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_services_with_the_most_bytes_lose_their_oldest() {
-    let letter = |target: &str, bytes| DeadLetter { target: target.parse().unwrap(), age: HOUR, bytes };
-    let sizes = [("tiny", 1); 4].into_iter().chain([("large", 20); 9]).chain([("medium", 10); 6]);
-    let letters =
-        (0..).zip(sizes).map(|(at, (target, bytes))| (MessageId(Uuid::from_u128(at)), letter(target, bytes)));
-    let (store, registry, ports) = ports(letters.collect());
-    registry.send_replace(new_cluster());
-    let limits = DeadLetterLimits { age: None, bytes: Some(84) };
-    let mut dead_letters = DeadLetterRetention::new(limits.into(), &ports.metrics).unwrap();
-    while dead_letters.tick(&ports, 3).await == BATCH_DELAY {}
-    let left: Vec<u128> = store.dead.lock().keys().map(|id| id.0.as_u128()).collect();
-    assert_eq!(left, [0, 1, 2, 3, 11, 12, 15, 16, 17, 18]);
+async fn only_those_past_their_retention_go() {
+    assert_eq!(round(None).await, (20, 0));
+    assert_eq!(round(Some(HOUR * 13)).await, (12, 8));
+    assert_eq!(round(Some(HOUR * 21)).await, (20, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,21 +70,8 @@ async fn an_upgraded_cluster_says_when_it_begins() {
     let (store, registry, ports) = ports(dead(5));
     let now = HubClock::paused().now();
     registry.send_replace(State { upgraded_at: Some(now), ..new_cluster() });
-    let limits = DeadLetterLimits { age: Some(HOUR), bytes: None };
-    let mut dead_letters = DeadLetterRetention::new(limits.into(), &ports.metrics).unwrap();
+    let mut dead_letters = DeadLetterRetention::new(Some(HOUR).into(), &ports.metrics).unwrap();
     dead_letters.tick(&ports, 3).await;
     assert_eq!(dead_letters.announced, Some(now.plus(UPGRADE_GRACE_PERIOD)));
     assert_eq!(store.dead.lock().len(), 5);
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_rest_follows_a_drop() {
-    let (store, registry, ports) = ports(dead(20));
-    registry.send_replace(new_cluster());
-    let limits = DeadLetterLimits { age: Some(HOUR), bytes: None };
-    let mut dead_letters = DeadLetterRetention::new(limits.into(), &ports.metrics).unwrap();
-    while store.dead.lock().len() == 20 {
-        assert_eq!(dead_letters.tick(&ports, 3).await, BATCH_DELAY);
-    }
-    assert_eq!(dead_letters.worked, Duration::ZERO);
 }
