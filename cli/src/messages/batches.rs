@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use message_hub_client::{Call, Client, Error, Problem, push_query, source};
+use message_hub_client::{Call, Client, Error, Problem, source};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -25,29 +25,16 @@ use crate::{Exit, Failure, Output, arg_parsers, output};
 const LINGER: Duration = Duration::from_millis(200);
 /// How long to go on after a signal, to send what was already read.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// If version 0.2 has sent none of this many messages at the start of a file, it has not sent the file.
-const LEGACY_PROBES: usize = 1_000;
-/// The most refusals that the JSON document lists. `--output jsonl` has them all.
-const MAX_LISTED_REJECTIONS: usize = 1_000;
+/// The most refusals, and the most skipped lines, that the JSON document lists. `--output jsonl` has all.
+const MAX_LISTED: usize = 1_000;
 
 struct Item {
     /// Its position in the file. A line can hold several messages.
     number: u64,
     line: u64,
     message: PreparedMessage,
-    /// Whether it is known that version 0.2 has not sent it.
-    is_probed: bool,
-}
-
-/// What is known about the keys that version 0.2 derived.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum LegacyKeys {
-    /// None was found among this many messages.
-    NotFound(usize),
-    /// Some were used, so each message is probed.
-    Found,
-    /// The node has version 0.2 and cannot be probed, so messages are sent with these keys.
-    InUse,
+    /// Whether an earlier request of this run may have stored it.
+    may_be_stored: bool,
 }
 
 /// The results so far.
@@ -57,6 +44,9 @@ struct Totals {
     repeated: u64,
     refused: u64,
     listed: Vec<Value>,
+    /// The repeats that were recognised by their values alone. They may be new work.
+    skipped: u64,
+    skipped_lines: Vec<u64>,
 }
 
 struct BatchSender {
@@ -67,7 +57,8 @@ struct BatchSender {
     is_stopped: Arc<AtomicBool>,
     /// Why the input has ended early.
     read_failure: Option<Failure>,
-    legacy_keys: LegacyKeys,
+    /// Whether the user expects that some messages were sent before.
+    resumes: bool,
     /// The line of the last message that was read.
     last_line: u64,
     last_number: u64,
@@ -92,6 +83,7 @@ pub(super) async fn run(
     path: String,
     file: &str,
     preparer: MessagePreparer,
+    resumes: bool,
 ) -> Result<(), Failure> {
     let (input, bar): (Box<dyn std::io::Read + Send>, _) = if file == "-" {
         (Box::new(std::io::stdin()), progress_bar(None)?)
@@ -110,15 +102,15 @@ pub(super) async fn run(
     let mut terminate = signal(SignalKind::terminate()).map_err(Failure::failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::failed)?;
     let mut sender = BatchSender {
-        // What was refused is sent again from the queue, and the bar says why. Each message has a key of its
-        // own.
-        client: client.one_round(),
+        // What was refused is sent again from the queue, and the bar says why. So is what may have been
+        // stored, which must not be reported as skipped then.
+        client: client.once(),
         output,
         path,
         feed: feed::spawn(input, preparer, Arc::clone(&is_stopped)),
         is_stopped: Arc::clone(&is_stopped),
         read_failure: None,
-        legacy_keys: LegacyKeys::NotFound(0),
+        resumes,
         last_line: 0,
         last_number: 0,
         queue: VecDeque::new(),
@@ -147,13 +139,13 @@ pub(super) async fn run(
         return done;
     }
     if done.is_err() {
-        output::note("not all was sent. Run the same command again: it sends only what is missing");
+        output::note("not all was sent. Run the command again with --resume: it sends only what is missing");
     }
     sender.print_totals()?;
     done?;
-    let Totals { sent, repeated, refused, .. } = sender.totals;
+    let Totals { sent, repeated, refused, skipped, .. } = sender.totals;
     match (refused, sent + repeated) {
-        (0, _) => Ok(()),
+        (0, _) if skipped == 0 || resumes => Ok(()),
         (_, 0) => Err(Failure::Reported(Exit::Refused)),
         _ => Err(Failure::Reported(Exit::Partial)),
     }
@@ -219,7 +211,7 @@ impl BatchSender {
                             self.queue.push_back(Item {
                                 number: self.last_number,
                                 line,
-                                is_probed: message.keys.is_none(),
+                                may_be_stored: false,
                                 message,
                             });
                         }
@@ -237,57 +229,22 @@ impl BatchSender {
         Ok(())
     }
 
-    /// Whether to ask with a dry run if version 0.2 has sent this message.
-    fn needs_probe(&self, item: &Item) -> bool {
-        !item.is_probed
-            && matches!(self.legacy_keys, LegacyKeys::Found | LegacyKeys::NotFound(..LEGACY_PROBES))
-    }
-
-    fn call(&self, batch: &[Item], is_probe: bool) -> Call {
-        let mut path = self.path.clone();
-        let to_json = if is_probe {
-            push_query(&mut path, "dry_run", "true");
-            PreparedMessage::to_legacy_probe
-        } else if self.legacy_keys == LegacyKeys::InUse {
-            PreparedMessage::to_legacy_json
-        } else {
-            PreparedMessage::to_json
-        };
-        let texts: Vec<String> = batch.iter().map(|item| to_json(&item.message)).collect();
-        Call::post(path).json(format!("{{\"messages\":[{}]}}", texts.join(",")))
-    }
-
-    fn mark_probed(&mut self, item: &mut Item) {
-        item.is_probed = true;
-        if let LegacyKeys::NotFound(count) = &mut self.legacy_keys {
-            *count += 1;
-        }
+    fn call(&self, batch: &[Item]) -> Call {
+        let texts: Vec<String> = batch.iter().map(|item| item.message.to_json()).collect();
+        Call::post(self.path.clone()).json(format!("{{\"messages\":[{}]}}", texts.join(",")))
     }
 
     /// Sends one request. If messages have to be sent again, returns how long to wait before that, and why.
     async fn send_batch(&mut self) -> Result<Option<(Duration, Failure)>, Failure> {
-        let is_probe = self.queue.front().is_some_and(|item| self.needs_probe(item));
         let mut size = 0;
         let fitting = self.queue.iter().take(self.batch_size).take_while(|item| {
             let fits = size < MAX_BATCH_BYTES;
             size += item.message.text.len();
-            fits && (is_probe || !self.needs_probe(item))
+            fits
         });
         let count = fitting.count();
         let mut batch: Vec<Item> = self.queue.drain(..count).collect();
-        match self.client.send(self.call(&batch, is_probe)).await {
-            Ok(_) if is_probe => {
-                batch.iter_mut().for_each(|item| self.mark_probed(item));
-                self.requeue(batch);
-                Ok(None)
-            }
-            Err(Error::Refused(problem))
-                if is_probe && problem.status == 400 && problem.to_string().contains("`dry_run`") =>
-            {
-                self.legacy_keys = LegacyKeys::InUse;
-                self.requeue(batch);
-                Ok(None)
-            }
+        match self.client.send(self.call(&batch)).await {
             Ok(response) => {
                 let BatchResponse { results } = response.json()?;
                 if results.len() != batch.len() {
@@ -296,11 +253,11 @@ impl BatchSender {
                     )));
                 }
                 self.batch_size = self.batch_size.saturating_mul(2).min(self.max_batch_size);
-                self.handle_results(batch, results, is_probe)
+                self.handle_results(batch, results)
             }
-            // A batch with an ordering key is stored whole or not at all, and a dry run responds alike.
+            // A batch with an ordering key is stored whole or not at all.
             Err(Error::Refused(problem)) if let Some(results) = atomic_results(&problem, batch.len()) => {
-                let retry = self.handle_results(batch, results, is_probe)?;
+                let retry = self.handle_results(batch, results)?;
                 if retry.is_some() {
                     // The backlog may never have room for all of it.
                     self.batch_size = (count / 2).max(1);
@@ -329,7 +286,15 @@ impl BatchSender {
             Err(error) => {
                 let wait = match &error {
                     Error::Refused(problem) if is_transient(problem) => backoff_for(problem),
-                    Error::Unreachable { .. } | Error::Unknown { .. } => DEFAULT_BACKOFF,
+                    Error::Unreachable { .. } => DEFAULT_BACKOFF,
+                    Error::Unknown { .. } => {
+                        batch.iter_mut().for_each(|item| item.may_be_stored = true);
+                        // The node may hang, so the next request goes to another.
+                        if let Some(last) = self.client.urls().last() {
+                            self.client = self.client.preferring(last);
+                        }
+                        DEFAULT_BACKOFF
+                    }
                     _ => return Err(error.into()),
                 };
                 self.requeue(batch);
@@ -344,29 +309,23 @@ impl BatchSender {
         &mut self,
         batch: Vec<Item>,
         results: Vec<Value>,
-        is_probe: bool,
     ) -> Result<Option<(Duration, Failure)>, Failure> {
         let mut again = Vec::new();
         let mut retry = None;
         for (mut item, result) in batch.into_iter().zip(results) {
             if result.get("id").is_some() {
-                self.record_accepted(item.line, result)?;
+                self.record_accepted(&item, result)?;
                 continue;
             }
             let problem: Problem =
                 serde_json::from_value(result.clone()).map_err(|source| Error::Answer { source })?;
-            if item.message.keys.is_some() && is_key_reused(&problem) {
+            if item.message.derived_key.is_some() && is_key_reused(&problem) {
                 // A derived key stands for one message, so that was sent in another notation.
-                if is_probe {
-                    self.legacy_keys = LegacyKeys::Found;
-                }
-                self.record_accepted(item.line, json!({ "replayed": true }))?;
+                self.record_accepted(&item, json!({ "replayed": true }))?;
             } else if is_batch_refusal(&problem) {
-                if is_probe {
-                    self.mark_probed(&mut item);
-                }
                 again.push(item);
             } else if is_transient(&problem) {
+                item.may_be_stored |= problem.is_unknown();
                 retry = Some((backoff_for(&problem), Error::Refused(Box::new(problem)).into()));
                 again.push(item);
             } else {
@@ -382,20 +341,34 @@ impl BatchSender {
         batch.into_iter().rev().for_each(|item| self.queue.push_front(item));
     }
 
-    fn record_accepted(&mut self, line: u64, mut result: Value) -> Result<(), Failure> {
+    fn record_accepted(&mut self, item: &Item, mut result: Value) -> Result<(), Failure> {
         self.last_progress = source::instant();
         if result.get("replayed") == Some(&Value::Bool(true)) {
             self.totals.repeated += 1;
+            if item.message.derived_key.is_some() && !item.may_be_stored {
+                self.record_skipped(item.line);
+            }
         } else {
             self.totals.sent += 1;
         }
         if self.output.is_jsonl() {
             if let Some(fields) = result.as_object_mut() {
-                fields.insert("line".to_owned(), line.into());
+                fields.insert("line".to_owned(), item.line.into());
             }
             self.bar.suspend(|| output::print(result.to_string().as_bytes()))?;
         }
         Ok(())
+    }
+
+    fn record_skipped(&mut self, line: u64) {
+        self.totals.skipped += 1;
+        if self.totals.skipped_lines.len() < MAX_LISTED {
+            self.totals.skipped_lines.push(line);
+        }
+        if !self.resumes && !self.output.is_jsonl() {
+            let note = format!("line {line}: skipped, because an equal message was sent before");
+            self.bar.suspend(|| output::note(&note));
+        }
     }
 
     fn record_refusal(&mut self, item: &Item, cause: &str, problem: Value) -> Result<(), Failure> {
@@ -443,7 +416,7 @@ impl BatchSender {
         if self.output.is_jsonl() {
             return self.bar.suspend(|| output::print(document.to_string().as_bytes()));
         }
-        if self.totals.listed.len() < MAX_LISTED_REJECTIONS {
+        if self.totals.listed.len() < MAX_LISTED {
             self.totals.listed.push(document);
         }
         self.bar.suspend(|| output::note(&format!("line {line}: {}", output::strip_errors_hint(cause))));
@@ -452,14 +425,14 @@ impl BatchSender {
 
     /// Prints the totals.
     fn print_totals(&self) -> Result<(), Failure> {
-        let Totals { sent, repeated, refused, listed } = &self.totals;
-        if *repeated > 0 {
-            let (were, them) = if *repeated == 1 { ("was", "it") } else { ("were", "them") };
+        let Totals { sent, repeated, refused, listed, skipped, skipped_lines } = &self.totals;
+        if *skipped > 0 && !self.resumes {
             output::note(&format!(
-                "{repeated} {were} sent within the last 24 hours, maybe from another file; to send {them} again, add \
-                 --idempotency-key with a new key"
+                "skipped {skipped}: the same values were sent within the last 24 hours, from this or another file. If you \
+                 expect that, add --resume. If they are new work, send a file with only these lines, and a new \
+                 --idempotency-key"
             ));
-        } else if *sent == 0 && *refused == 0 {
+        } else if sent + repeated + refused == 0 {
             output::note("the file holds no messages");
         }
         if self.output.is_jsonl() {
@@ -467,8 +440,10 @@ impl BatchSender {
             return Ok(());
         }
         let row = [sent, repeated, refused].map(u64::to_string).to_vec();
-        let document =
-            json!({ "sent": sent, "sent_before": repeated, "refused": refused, "refusals": listed });
+        let document = json!({
+            "sent": sent, "sent_before": repeated, "skipped_lines": skipped_lines, "refused": refused,
+            "refusals": listed,
+        });
         self.output.rows(&["SENT", "SENT BEFORE", "REFUSED"], &[row], &document)
     }
 }

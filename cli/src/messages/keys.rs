@@ -3,64 +3,26 @@
 
 use std::collections::HashMap;
 
-use aws_lc_rs::digest::{Digest, SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use hub_core::canonical_json::canonical_with_unix_line_ends;
-
-/// Rows and columns of the counters of version 0.2.
-const SKETCH_ROWS: usize = 4;
-const SKETCH_COLUMNS: usize = 1 << 20;
-
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct DerivedKeys {
-    pub(super) current: String,
-    /// The key with which version 0.2 has sent the same bytes.
-    pub(super) legacy: String,
-}
 
 pub(super) struct KeyDeriver {
     salt: String,
     seen: HashMap<[u8; 16], u32>,
-    /// The count-min sketch in which version 0.2 counted equal messages.
-    legacy_seen: Vec<u32>,
 }
 
 impl KeyDeriver {
     /// A new `salt` gives the same messages new keys.
     pub(super) fn new(salt: &str) -> Self {
-        Self {
-            salt: salt.to_owned(),
-            seen: HashMap::new(),
-            legacy_seen: vec![0; SKETCH_ROWS * SKETCH_COLUMNS],
-        }
+        Self { salt: salt.to_owned(), seen: HashMap::new() }
     }
 
-    pub(super) fn derive(&mut self, message: &str) -> DerivedKeys {
-        let hash = prefix(&self.hash(&canonical_with_unix_line_ends(message)));
+    pub(super) fn derive(&mut self, message: &str) -> String {
+        let text = format!("{}\n{}", self.salt, canonical_with_unix_line_ends(message));
+        let hash = digest(&SHA256, text.as_bytes()).as_ref().first_chunk().copied().unwrap_or_default();
         let before = *self.seen.entry(hash).and_modify(|count| *count = count.saturating_add(1)).or_default();
-        DerivedKeys {
-            current: format!("{:032x}.{before}", u128::from_be_bytes(hash)),
-            legacy: self.legacy_key(message),
-        }
+        format!("{:032x}.{before}", u128::from_be_bytes(hash))
     }
-
-    fn legacy_key(&mut self, message: &str) -> String {
-        let hash = self.hash(message);
-        let mut before = u32::MAX;
-        for (row, bytes) in self.legacy_seen.chunks_mut(SKETCH_COLUMNS).zip(hash.as_ref().as_chunks().0) {
-            let count = &mut row[u64::from_be_bytes(*bytes) as usize % SKETCH_COLUMNS];
-            before = before.min(*count);
-            *count = count.saturating_add(1);
-        }
-        format!("{:032x}-{before}", u128::from_be_bytes(prefix(&hash)))
-    }
-
-    fn hash(&self, text: &str) -> Digest {
-        digest(&SHA256, format!("{}\n{text}", self.salt).as_bytes())
-    }
-}
-
-fn prefix(hash: &Digest) -> [u8; 16] {
-    hash.as_ref().first_chunk().copied().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -69,7 +31,7 @@ mod tests {
 
     fn keys(lines: &[&str], salt: &str) -> Vec<String> {
         let mut deriver = KeyDeriver::new(salt);
-        lines.iter().map(|line| deriver.derive(line).current).collect()
+        lines.iter().map(|line| deriver.derive(line)).collect()
     }
 
     #[test]
@@ -83,6 +45,6 @@ mod tests {
     #[test]
     fn no_key_of_a_large_file_depends_on_other_messages() {
         let mut deriver = KeyDeriver::new("");
-        assert!((0..200_000).all(|number| deriver.derive(&number.to_string()).current.ends_with(".0")));
+        assert!((0..200_000).all(|number| deriver.derive(&number.to_string()).ends_with(".0")));
     }
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::file::field_for_alias;
-use super::keys::{DerivedKeys, KeyDeriver};
+use super::keys::KeyDeriver;
 
 /// Fields that exclude each other: the one in the message wins over a default for the other.
 const EXCLUSIVE_FIELDS: &[(&str, &str)] = &[
@@ -25,7 +25,7 @@ const EXCLUSIVE_FIELDS: &[(&str, &str)] = &[
 pub(super) struct PreparedMessage {
     pub(super) text: String,
     /// `None` if the message brings its own key.
-    pub(super) keys: Option<DerivedKeys>,
+    pub(super) derived_key: Option<String>,
 }
 
 /// An ordering key, with the service or topic in which it counts.
@@ -43,30 +43,8 @@ impl PreparedMessage {
 
     /// The message with its key.
     pub(super) fn to_json(&self) -> String {
-        self.with_key(|keys| format!(r#""idempotency_key":"{}""#, keys.current))
-    }
-
-    /// The message as version 0.2 sends it.
-    pub(super) fn to_legacy_json(&self) -> String {
-        self.with_key(|keys| format!(r#""idempotency_key":"{}""#, keys.legacy))
-    }
-
-    /// The same with another content, so that a dry run reports the key as reused if version 0.2 has sent the
-    /// message.
-    pub(super) fn to_legacy_probe(&self) -> String {
-        let mut probe = self.to_legacy_json();
-        let members = hub_core::json::scan(&probe, usize::MAX).map(|shape| shape.members).unwrap_or_default();
-
-        if let Some((_, content)) =
-            members.into_iter().find(|(name, _)| &probe[name.clone()] == r#""content""#)
-        {
-            probe.replace_range(content, r#""a probe for the keys of version 0.2""#);
-        }
-        probe
-    }
-
-    fn with_key(&self, field: impl FnOnce(&DerivedKeys) -> String) -> String {
-        prepend_fields(&self.keys.as_ref().map(field).unwrap_or_default(), &self.text)
+        let field = self.derived_key.as_ref().map(|key| format!(r#""idempotency_key":"{key}""#));
+        prepend_fields(&field.unwrap_or_default(), &self.text)
     }
 }
 
@@ -99,8 +77,8 @@ impl MessagePreparer {
         });
         let missing: Vec<String> = missing.map(|(name, value)| format!("\"{name}\":{value}")).collect();
         let message = prepend_fields(&missing.join(","), normalized.as_deref().unwrap_or(text).trim());
-        let keys = (!has("idempotency_key")).then(|| self.keys.derive(&message));
-        Ok(PreparedMessage { text: message, keys })
+        let derived_key = (!has("idempotency_key")).then(|| self.keys.derive(&message));
+        Ok(PreparedMessage { text: message, derived_key })
     }
 }
 
@@ -180,7 +158,7 @@ mod tests {
         assert_eq!(rest("{}"), r#"{"delay_seconds":5,"priority":1,"target_service":"a"}"#);
         let own = r#"{"delay_seconds":5,"priority":1,"target_service":"a","idempotency_key":"k"}"#;
         assert_eq!(preparer.prepare(own).unwrap().to_json(), own);
-        assert!(preparer.prepare(r#"{"idempotency_key":null}"#).unwrap().keys.is_some());
+        assert!(preparer.prepare(r#"{"idempotency_key":null}"#).unwrap().derived_key.is_some());
     }
 
     #[test]

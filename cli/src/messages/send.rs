@@ -39,6 +39,9 @@ pub(super) struct Send {
     /// input. The other options apply to each message that does not set its own value.
     #[arg(long, value_name = "FILE|-")]
     file: Option<String>,
+    /// A part of the file was sent before: skip those messages without a list, and without exit code 6.
+    #[arg(long, requires = "file")]
+    resume: bool,
     /// Sending service [default: the token's service].
     #[arg(long, value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
     sender: Option<ServiceName>,
@@ -90,9 +93,9 @@ pub(super) struct Send {
 const EXAMPLES: &str = "Examples:\n  message-hub messages send --target demo --type greeting --content \
 '{\"text\":\"hello\"}'\n  message-hub messages send --file orders.csv --target shop --type order.placed\n\nIn a file, \
 messages have the fields of the REST API: target_service, message_type, content and so on. In CSV, content is JSON, \
-and columns such as content.name make an object of texts.\n\nIf it stops halfway, run the same command again within 24 \
-hours: no message is sent twice. To send a file again on purpose, choose a new --idempotency-key. Exit code 6 if some \
-messages were refused.";
+and columns such as content.name make an object of texts.\n\nIf it stops halfway, run it again with --resume within \
+24 hours: no message is sent twice. To send a file again on purpose, choose a new --idempotency-key. Exit code 6 if some \
+messages were refused, or skipped because equal ones were sent before.";
 
 pub(super) async fn run(
     client: &Client,
@@ -106,8 +109,8 @@ pub(super) async fn run(
             return Err(Failure::Usage("--file and --content cannot both read standard input".to_owned()));
         }
         let preparer = MessagePreparer::new(defaults(message, subject)?, message.idempotency_key.as_deref());
-        let path = path("/api/v1/messages/batch", message.allow_unregistered);
-        return batches::run(client, output, path, file, preparer).await;
+        let path = path("/api/v1/messages/batch?atomic=false", message.allow_unregistered);
+        return batches::run(client, output, path, file, preparer, message.resume).await;
     }
     let response = match client.send(build_call(message, subject)?).await {
         Ok(response) => response,

@@ -43,7 +43,7 @@ async fn a_file_is_sent_once_however_often_it_is_tried() -> anyhow::Result<()> {
     );
 
     std::fs::write(folder.path().join("rows.csv"), rows.replace("traget", "target"))?;
-    let (exit, report) = user.run(send).await?;
+    let (exit, report) = user.run(&format!("{send} --resume")).await?;
     ensure!(exit == Some(0), "{exit:?}: {report}");
     assert_eq!(
         (&report["sent"], &report["sent_before"], &report["refused"]),
@@ -68,7 +68,7 @@ async fn a_file_is_sent_once_however_often_it_is_tried() -> anyhow::Result<()> {
     let mut unread = user.command(&format!("{again} --output jsonl"));
     let status = unread.env("MESSAGE_HUB_URL", user.url).stdout(writer).status().await?;
     ensure!(status.success(), "{status}");
-    let (exit, report) = user.run(&again).await?;
+    let (exit, report) = user.run(&format!("{again} --resume")).await?;
     assert_eq!((exit, &report["sent_before"]), (Some(0), &json!(2_500)), "{report}");
     node.stop().await;
     Ok(())

@@ -10,7 +10,8 @@ use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::user::User;
 use crate::support::{Http, Receiver, single_node, until};
@@ -106,7 +107,11 @@ async fn a_damaged_file_names_its_line_and_its_corrected_copy_sends_only_the_res
             "{case:?}: {report}"
         );
         std::fs::write(folder.path().join("rows"), second.save(&notes, None))?;
-        assert_eq!(user.succeed(&send).await?["sent_before"], report["sent"], "{case:?}");
+        assert_eq!(
+            user.succeed(&format!("{send} --resume")).await?["sent_before"],
+            report["sent"],
+            "{case:?}"
+        );
 
         let (_, page) = http.get(&format!("{}/api/v1/messages?message_type=t{number}", node.url)).await?;
         let mut stored: Vec<&Value> =
@@ -119,6 +124,58 @@ async fn a_damaged_file_names_its_line_and_its_corrected_copy_sends_only_the_res
             "{case:?}"
         );
     }
+    node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_that_another_file_has_sent_is_listed_and_no_success() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let receiver = Receiver::start().await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &Http::new(), &receiver).await?;
+    let user = User { home: folder.path(), url: &node.url };
+
+    for (rows, option, expected) in [
+        ("content.name\nAda\nBo\nCy\n", "", json!([0, 3, 0, []])),
+        ("content.name\nDi\nBo\nEd\n", "", json!([6, 2, 1, [3]])),
+        ("content.name\nDi\nBo\nEd\nFay\n", " --resume", json!([0, 1, 3, [2, 3, 4]])),
+        // A key of its own proves the repeat.
+        ("content.name,idempotency_key\nBo,k\n", "", json!([0, 1, 0, []])),
+        ("content.name,idempotency_key\nBo,k\n", "", json!([0, 0, 1, []])),
+    ] {
+        std::fs::write(folder.path().join("rows"), rows)?;
+        let (exit, report) = user.run(&format!("{SEND} --type t --file rows{option}")).await?;
+        let found = json!([exit, report["sent"], report["sent_before"], report["skipped_lines"]]);
+        assert_eq!(found, expected, "{rows}");
+    }
+    node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_whose_first_response_was_lost_is_not_reported_as_skipped() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let receiver = Receiver::start().await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &Http::new(), &receiver).await?;
+    std::fs::write(folder.path().join("rows"), "content.name\nAda\n")?;
+
+    // It passes a request on to the node, and hangs up when the response begins.
+    let proxy = TcpListener::bind("127.0.0.1:0").await?;
+    let urls = format!("http://{},{}", proxy.local_addr()?, node.url);
+    let lose_response = async {
+        let (mut caller, _) = proxy.accept().await?;
+        let mut upstream = TcpStream::connect(node.url.trim_start_matches("http://")).await?;
+        let (mut response, mut request) = upstream.split();
+        tokio::select! {
+            _ = tokio::io::copy(&mut caller, &mut request) => anyhow::bail!("the caller has hung up"),
+            byte = response.read_u8() => Ok(byte?),
+        }
+    };
+    let user = User { home: folder.path(), url: &urls };
+    let send = format!("{SEND} --type t --file rows");
+    let (_, report) = tokio::try_join!(lose_response, user.succeed(&send))?;
+
+    assert_eq!((&report["sent_before"], &report["skipped_lines"]), (&json!(1), &json!([])), "{report}");
     node.stop().await;
     Ok(())
 }

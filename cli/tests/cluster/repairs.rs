@@ -83,7 +83,7 @@ async fn a_corrected_file_keeps_the_order_of_its_keys() -> anyhow::Result<()> {
             update(3, "ordering_key", "b")
         ]);
         std::fs::write(ledger.folder.path().join("updates.json"), file.to_string())?;
-        assert_eq!(ledger.run("messages send --file DIR/updates.json").await.is_ok(), is_valid);
+        assert_eq!(ledger.run("messages send --file DIR/updates.json --resume").await.is_ok(), is_valid);
 
         for (key, expected) in [("a", expected), ("b", json!([3]))] {
             let page = ledger.get(&format!("messages?target_service=ledger&ordering_key={key}")).await?;
