@@ -1,6 +1,7 @@
 //! The templates and their functions. Every value is escaped.
 
 use hub_types::access::MANAGER_PREFIX;
+use hub_types::target_reason;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{Environment, Error, ErrorKind, State, UndefinedBehavior, Value};
 
@@ -67,7 +68,8 @@ pub(crate) fn load() -> Environment<'static> {
     templates.add_filter("correlation_id", filters::correlation_id);
     templates.add_filter("pretty", hub_types::raw_json::pretty);
     templates.add_filter("target_reason", |response: &str| {
-        hub_types::target_reason::from_response(response).unwrap_or_else(|| response.to_owned())
+        target_reason::from_response(response)
+            .map_or_else(|| response.to_owned(), |reason| target_reason::shortened(&reason))
     });
     templates.add_filter("sparkline", |values: Vec<f64>| {
         chart::sparkline(&values).map_err(|error| Error::new(ErrorKind::InvalidOperation, error.to_string()))

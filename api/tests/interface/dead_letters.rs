@@ -281,6 +281,48 @@ async fn a_filter_on_the_reason_does_not_give_it_away_to_the_manager_of_the_send
     }
 }
 
+/// The size of each group of dead letters with these reasons. Its filter must take as many.
+async fn group_sizes(harness: Harness, reasons: &[impl AsRef<str>]) -> Vec<u64> {
+    let letters: Vec<_> = reasons.iter().map(|reason| ("created", reason.as_ref())).collect();
+    let harness = with_dead_letters(harness, &letters).await;
+
+    let mut sizes = Vec::new();
+    for group in harness.read(GROUPS).await["items"].as_array().unwrap() {
+        assert_eq!(count_for_discard(&harness, &group["filter"]).await, group["count"], "{group}");
+        sizes.push(group["count"].as_u64().unwrap());
+    }
+    sizes
+}
+
+#[tokio::test]
+async fn codes_statuses_and_places_tell_groups_apart() {
+    for (one, other) in [
+        ("E1001 for order", "E2002 for order"),
+        ("the bank responded with 503 for order", "the bank responded with 403 for order"),
+        ("KeyError at shop.py:12 on worker", "KeyError at stock.py:12 on worker"),
+    ] {
+        let reasons = [format!("{one} 1"), format!("{one} 22"), format!("{other} 1"), format!("{other} 22")];
+        assert_eq!(group_sizes(Harness::with_all_modes(|_| {}).await, &reasons).await, [2, 2], "{one}");
+    }
+}
+
+#[tokio::test]
+async fn a_long_reason_is_cut_after_its_ids_are_masked() {
+    let tail = "is not known here, ".repeat(20);
+    let one_cause = ["7", "1234", "1234567"].map(|id| format!("order {id} {tail}"));
+    assert_eq!(group_sizes(Harness::with_all_modes(|_| {}).await, &one_cause).await, [3]);
+
+    let ids = "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10 ".repeat(6);
+    let two_causes = ["are paid", "are unknown"].map(|cause| format!("orders {ids}{cause}"));
+    assert_eq!(group_sizes(Harness::with_all_modes(|_| {}).await, &two_causes).await, [1, 1]);
+}
+
+#[tokio::test]
+async fn until_the_upgrade_is_finished_each_text_is_a_group_of_its_own() {
+    let long = "no ".repeat(100);
+    assert_eq!(group_sizes(Harness::new(), &["no order 1", "no order 2", long.as_str()]).await, [1, 1, 1]);
+}
+
 #[tokio::test]
 async fn a_list_and_a_job_take_the_same_range_of_times_of_death() {
     let harness = with_mixed_causes().await;

@@ -304,7 +304,7 @@ impl MessageStore for FakeStore {
             reason: record.dead_reason.clone().unwrap(),
             error: record.error_message.clone(),
             message_type: record.message.message_type.clone(),
-            target_reason: record.target_reason(),
+            target_reason: record.whole_target_reason(),
             count: 1,
             oldest: record.processed_at.unwrap(),
             newest: record.processed_at.unwrap(),

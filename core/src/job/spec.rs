@@ -12,7 +12,7 @@ use crate::delivery::status_error_message;
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
 use crate::message::{Filter, MAX_LABEL_CHARS, Message, Record, Status, check_tenant};
-use crate::target_reason::matches as reason_matches;
+use crate::target_reason::{matches as reason_matches, shortened};
 use crate::time::Timestamp;
 
 /// Most messages that a job can name.
@@ -297,7 +297,7 @@ impl JobSpec {
         let error_class =
             record.attempts.last().and_then(|last| last.error_class.as_deref()).unwrap_or_default();
         let target_reason =
-            record.target_reason().filter(|_| record.status == Status::DeadLetter).unwrap_or_default();
+            record.whole_target_reason().filter(|_| record.status == Status::DeadLetter).unwrap_or_default();
         let topic = message.publication().filter(|_| selector.with_copies).map(|(topic, _)| topic);
 
         selector.target.as_ref().is_none_or(|target| *target == message.target || topic == Some(target))
@@ -306,7 +306,7 @@ impl JobSpec {
             && selector.tenant.as_deref().is_none_or(|tenant| message.tenant() == Some(tenant))
             && selector.reason.as_ref().is_none_or(|reason| record.dead_reason.as_ref() == Some(reason))
             && selector.error_contains.as_ref().is_none_or(|part| {
-                [error, error_class, &target_reason].iter().any(|text| contains(text, part))
+                [error, error_class, &shortened(&target_reason)].iter().any(|text| contains(text, part))
             })
             && selector.error.as_deref().is_none_or(|exact| exact == error)
             && selector.target_reason.as_deref().is_none_or(|wanted| reason_matches(wanted, &target_reason))

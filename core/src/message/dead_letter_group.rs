@@ -19,7 +19,8 @@ pub struct DeadGroup {
     pub error: Option<Arc<str>>,
     /// Their type.
     pub message_type: Arc<str>,
-    /// See [`Record::target_reason`](super::Record::target_reason). If they differ, their pattern.
+    /// A store gives the [whole reason](super::Record::whole_target_reason). [`DeadGroups::by_pattern`] and
+    /// [`DeadGroups::by_text`] make it what a filter takes.
     pub target_reason: Option<String>,
     /// How many there are.
     pub count: u64,
@@ -70,12 +71,26 @@ impl DeadGroups {
         Self { groups, complete }
     }
 
-    /// Merges the groups whose reasons differ only in numbers and ids. The others keep their exact reasons.
+    /// Merges the groups whose reasons are shown alike.
+    #[must_use]
+    pub fn by_text(mut self) -> Self {
+        for group in &mut self.groups {
+            group.target_reason = group.target_reason.as_deref().map(target_reason::shortened);
+        }
+        Self::new(self.groups, self.complete)
+    }
+
+    /// Merges the groups whose reasons differ only in numbers and ids. The others keep their exact reasons,
+    /// unless these are too long: their beginning could be that of another group, too.
     #[must_use]
     pub fn by_pattern(self) -> Self {
         let mut merged = BTreeMap::new();
-        for group in self.groups {
+        for mut group in self.groups {
             let pattern = group.target_reason.as_deref().map(target_reason::pattern);
+            if group.target_reason.as_ref().is_some_and(|reason| reason.len() > target_reason::MAX_BYTES) {
+                group.target_reason.clone_from(&pattern);
+            }
+
             let DeadGroup { target, reason, error, message_type, .. } = group.clone();
             merged
                 .entry((target, reason, error, message_type, pattern.clone()))

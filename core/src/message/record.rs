@@ -162,6 +162,12 @@ impl Record {
     /// What the target has said in its response to the last attempt, if that has failed. Needs that attempt.
     #[must_use]
     pub fn target_reason(&self) -> Option<String> {
+        self.whole_target_reason().as_deref().map(target_reason::shortened)
+    }
+
+    /// The same without a limit on its length, for groups and filters.
+    #[must_use]
+    pub fn whole_target_reason(&self) -> Option<String> {
         let last = self.attempts.last().filter(|_| self.has_failed())?;
         target_reason::from_response(last.response.as_deref()?)
     }

@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::State;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use hub_core::access::Scope;
+use hub_core::control::Formats;
 use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{DeadGroup, DeadGroups, Filter, Record};
@@ -142,7 +143,7 @@ impl CauseFilter {
     pub(super) fn matches_target_reason(&self, caller: &Caller, record: &Record) -> bool {
         self.target_reason.as_deref().is_none_or(|wanted| {
             caller.can_read_content(record)
-                && target_reason::matches(wanted, &record.target_reason().unwrap_or_default())
+                && target_reason::matches(wanted, &record.whole_target_reason().unwrap_or_default())
         })
     }
 }
@@ -161,8 +162,9 @@ fn may_read_reasons(caller: &Caller) -> bool {
 /// Group dead letters
 ///
 /// By service, reason, error, type and the target's reason without its numbers and ids, so that you see what
-/// went wrong before you look at single messages. Counts the newest 10,000 dead letters; may lag slightly
-/// behind writes. A manager gets the groups of the services that it manages.
+/// went wrong before you look at single messages. Error codes, HTTP statuses and lines of files tell groups
+/// apart. Counts the newest 10,000 dead letters; may lag slightly behind writes. A manager gets the groups of
+/// the services that it manages.
 #[utoipa::path(
     get,
     path = "/api/v1/dead-letters/groups",
@@ -187,7 +189,10 @@ pub(super) async fn groups(
         let groups = found.groups.into_iter().map(|group| DeadGroup { target_reason: None, ..group });
         found = DeadGroups::new(groups.collect(), found.complete);
     }
-    let found = found.by_pattern();
+
+    // A node of version 0.6 masks more, so its job for a pattern would take other groups, too.
+    let has_patterns = hub.view.with(|state| state.formats >= Formats::V0_7);
+    let found = if has_patterns { found.by_pattern() } else { found.by_text() };
 
     // The store cannot tell the caller's service from a topic of that name.
     let is_visible = |group: &DeadGroup| {

@@ -1,9 +1,11 @@
 //! Finds the reason in what a target has responded to a failed attempt, or has said in a nack, and the
 //! pattern that the reasons of one bug share.
 
+mod mask;
+
 use serde_json::Value;
 
-/// The longest reason, in bytes.
+/// The longest reason or pattern that is shown, in bytes.
 pub const MAX_BYTES: usize = 200;
 
 /// What a filter passes for the dead letters without a reason, or without an error message.
@@ -16,7 +18,7 @@ pub const PLACEHOLDER: &str = "<*>";
 const FIELDS: [&str; 8] =
     ["reason", "detail", "message", "msg", "error_description", "errors", "error", "title"];
 
-/// The reason as one line of text; `None` if the response has none.
+/// The whole reason as one line of text; `None` if the response has none.
 #[must_use]
 pub fn from_response(response: &str) -> Option<String> {
     let text = match serde_json::from_str::<Value>(response) {
@@ -27,35 +29,27 @@ pub fn from_response(response: &str) -> Option<String> {
 
     let words = text.split(|character: char| character.is_whitespace() || character.is_control());
     let line = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
-    let line = line.get(..line.floor_char_boundary(MAX_BYTES))?.trim_end();
 
-    (!["", "{}", "null", NONE].contains(&line)).then(|| line.to_owned())
+    (!["", "{}", "null", NONE].contains(&line.as_str())).then_some(line)
 }
 
-/// The reason with [`PLACEHOLDER`] for each word that has a digit or an `@`: numbers, ids, times and email
-/// addresses.
+/// A reason as it is shown: its first [`MAX_BYTES`].
+#[must_use]
+pub fn shortened(reason: &str) -> String {
+    reason.split_at(reason.floor_char_boundary(MAX_BYTES)).0.trim_end().to_owned()
+}
+
+/// What the whole reasons of one cause have in common. It is cut last, or the lengths of the ids would decide
+/// where it ends.
 #[must_use]
 pub fn pattern(reason: &str) -> String {
-    // These join the parts of one value, as in `A-17`, `12.50` and `08:55:00`, unless they stand at its ends.
-    const JOINERS: [char; 6] = ['-', '_', '.', ':', '+', '@'];
-    let is_separator = |character: char| !character.is_alphanumeric() && !JOINERS.contains(&character);
-
-    let mut pattern = String::with_capacity(reason.len());
-    for part in reason.split_inclusive(is_separator) {
-        let word = part.trim_end_matches(is_separator).trim_matches(['.', ':']);
-        if word.contains(|character: char| character.is_ascii_digit() || character == '@') {
-            pattern.push_str(&part.replacen(word, PLACEHOLDER, 1));
-        } else {
-            pattern.push_str(part);
-        }
-    }
-    pattern
+    shortened(&mask::mask(reason))
 }
 
-/// Whether a filter names this reason, by its text or by its [`pattern`].
+/// Whether a filter names this whole reason, as it is shown or by its [`pattern`].
 #[must_use]
 pub fn matches(filter: &str, reason: &str) -> bool {
-    filter == reason || (filter.contains(PLACEHOLDER) && filter == pattern(reason))
+    filter == shortened(reason) || filter == pattern(reason)
 }
 
 fn from_json(json: &Value) -> Option<String> {
@@ -119,21 +113,6 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_leaves_out_numbers_and_ids_and_keeps_the_other_words() {
-        for (reason, expected) in [
-            ("address of order 17 has no postcode", "address of order <*> has no postcode"),
-            ("no order 019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10.", "no order <*>."),
-            ("order A-17: -12.50 € is below 0", "order <*>: <*> € is below <*>"),
-            ("GET /orders/17/items failed at 2026-11-23T08:55:00Z", "GET /orders/<*>/items failed at <*>"),
-            (r#"{"user":"ada@example.com","code":7}"#, r#"{"user":"<*>","code":<*>}"#),
-            ("name: Field required", "name: Field required"),
-        ] {
-            assert_eq!(pattern(reason), expected);
-            assert_eq!(pattern(expected), expected, "a pattern is its own pattern");
-        }
-    }
-
-    #[test]
     fn a_filter_takes_other_numbers_only_if_it_is_a_pattern() {
         assert!(matches("no order 17", "no order 17") && matches("no order <*>", "no order 18"));
         assert!(!matches("no order 17", "no order 18") && !matches("no order <*>", "no order yet"));
@@ -141,6 +120,6 @@ mod tests {
 
     #[test]
     fn a_long_reason_is_cut_between_characters() {
-        assert_eq!(from_response(&"€".repeat(100)), Some("€".repeat(66)));
+        assert_eq!(shortened(&"€".repeat(100)), "€".repeat(66));
     }
 }
