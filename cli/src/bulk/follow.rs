@@ -1,10 +1,12 @@
-//! Shows the progress of a job until it ends. Ctrl+C only stops showing it: the job goes on.
+//! Shows the progress of a job until it ends. An interrupt stops the job only if this command has begun it.
 
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use message_hub_client::{Answer, Call, Client};
 use serde::Deserialize;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
 
 use super::JobKind;
 use super::jobs::ITEM;
@@ -92,41 +94,104 @@ impl Job {
     }
 }
 
-/// Follows a job. `first` is the answer that described it first.
+/// Begins a job with this call, and follows it. Ctrl-C or SIGTERM stops the job, and a second one ends the
+/// wait for that.
+pub(super) async fn begin(client: &Client, output: Output, kind: JobKind, call: Call) -> Result<(), Failure> {
+    // The job may exist before its id is known here, so no signal may end the process from now on.
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::failed)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(Failure::failed)?;
+    let mut interrupted = async || tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} };
+
+    let stop_requested = Notify::new();
+    let work = async {
+        let first = client.send(call).await?;
+        let id = first.json::<Job>()?.id;
+        match watch(client, kind, first, stop_requested.notified()).await? {
+            Some(last) => report(output, kind, &last),
+            None => stop(client, output, kind, id).await,
+        }
+    };
+    let signals = async {
+        interrupted().await;
+        stop_requested.notify_one();
+        interrupted().await;
+    };
+
+    tokio::select! {
+        result = work => result,
+        () = signals => {
+            output::note(&format!("the job may still run. To see and stop it: {}", kind.command()));
+            Err(Failure::Reported(Exit::Unknown))
+        }
+    }
+}
+
+/// Stops an interrupted job, and shows how far it got.
+async fn stop(client: &Client, output: Output, kind: JobKind, id: u64) -> Result<(), Failure> {
+    output::note(&format!("stopping job {id}"));
+    let call = Call::delete(format!("{}/{id}", kind.path())).reason(Some("interrupted".to_owned()));
+    let stopping = client.send(call).await.inspect_err(|_| {
+        output::note(&format!("job {id} may still run. To stop it: {} {id} --stop", kind.command()));
+    })?;
+
+    let last = poll_until_ended(client, kind, stopping, &ProgressBar::hidden()).await?;
+    report(output, kind, &last)?;
+    output::note("the interrupt came too late to stop it");
+    Err(Failure::Reported(Exit::Failed))
+}
+
+/// Follows a job that runs already, and leaves it running after Ctrl-C. `first` is the answer that described
+/// it first.
 pub(super) async fn follow(
     client: &Client,
     output: Output,
     kind: JobKind,
     first: Answer,
 ) -> Result<(), Failure> {
+    let id = first.json::<Job>()?.id;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::failed)?;
+
+    let Some(last) = watch(client, kind, first, interrupt.recv()).await? else {
+        output::note(&format!("job {id} goes on. To stop it: {} {id} --stop", kind.command()));
+        return Err(Failure::Reported(Exit::Unknown));
+    };
+    report(output, kind, &last)
+}
+
+/// Shows the progress, and returns the job as it has ended; `None` if `interrupted` comes first.
+async fn watch(
+    client: &Client,
+    kind: JobKind,
+    first: Answer,
+    interrupted: impl Future,
+) -> Result<Option<Answer>, Failure> {
     let job: Job = first.json()?;
-    let id = job.id;
-    output::note(&format!("following job {id}"));
-    if job.action != "erase" && !job.has_ended() && cluster_status::is_restored(client).await {
-        output::note("the cluster was restored, so the job waits for: message-hub cluster resume");
-    }
+    output::note(&format!("following job {}", job.id));
 
     let bar = progress_bar()?;
-    let ended = tokio::select! {
-        ended = poll_until_ended(client, kind, first, &bar) => Some(ended?),
-        interrupted = tokio::signal::ctrl_c() => {
-            interrupted.map_err(Failure::failed)?;
-            None
+    let ended = async {
+        if job.action != "erase" && !job.has_ended() && cluster_status::is_restored(client).await {
+            output::note("the cluster was restored, so the job waits for: message-hub cluster resume");
         }
+        poll_until_ended(client, kind, first, &bar).await
+    };
+    let last = tokio::select! {
+        biased;
+        _ = interrupted => None,
+        last = ended => Some(last),
     };
     bar.finish_and_clear();
-    let Some(response) = ended else {
-        let command = kind.command();
-        output::note(&format!("job {id} goes on. To follow it: {command} {id} --follow"));
-        output::note(&format!("To stop it: {command} {id} --stop"));
-        return Ok(());
-    };
-    let job: Job = response.json()?;
+    last.transpose()
+}
+
+/// Shows a job that has ended, and fails unless it has done all.
+fn report(output: Output, kind: JobKind, last: &Answer) -> Result<(), Failure> {
+    let job: Job = last.json()?;
     if job.has_succeeded() && output.is_table() {
         output::note(&job.summary(kind));
         return Ok(());
     }
-    output.item(&response.body, ITEM)?;
+    output.item(&last.body, ITEM)?;
     if job.has_succeeded() { Ok(()) } else { Err(Failure::Reported(Exit::Partial)) }
 }
 

@@ -12,7 +12,7 @@ use crate::{Failure, note};
 pub(crate) struct Jobs {
     /// The job.
     id: Option<u64>,
-    /// Show how far it is until it ends.
+    /// Show how far it is until it ends. Ctrl-C leaves it running.
     #[arg(long, requires = "id")]
     follow: bool,
     /// Stop it. It finishes the messages that it has begun, and leaves the rest unchanged.

@@ -175,8 +175,7 @@ pub(crate) async fn run(
     };
     *before = preview.cutoff.or(*before);
 
-    let job = client.send(kind.call(&input)).await?;
-    follow::follow(client, output, kind, job).await
+    follow::begin(client, output, kind, kind.call(&input)).await
 }
 
 /// Says how many of the dead letters to replay were refused by their target, which would refuse the same

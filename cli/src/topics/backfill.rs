@@ -52,8 +52,8 @@ fn parse_since(text: &str) -> Result<Timestamp, String> {
     Ok(time_args::now().minus(time_args::parse_duration(text)?).max(Timestamp::EPOCH))
 }
 
-/// Says what the backfill of a new or repeated subscription does, and follows it. Ctrl+C only stops showing
-/// it.
+/// Says what the backfill of a new or repeated subscription does, and follows it. Ctrl-C only stops showing
+/// it: the job belongs to the subscription, and a stop would leave a gap for good.
 pub(super) async fn report(
     client: &Client,
     name: &SubscriptionName,
@@ -98,7 +98,7 @@ pub(super) async fn report(
         output::note(&format!(
             "job {job} goes on. To stop it, which leaves a gap: message-hub messages jobs {job} --stop"
         ));
-        return Ok(());
+        return Err(Failure::Reported(Exit::Unknown));
     };
     output::note(&summary(&backfill));
     if backfill.matched == Some(0) {
