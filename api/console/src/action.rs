@@ -38,9 +38,9 @@ type Members = BTreeMap<String, Box<RawValue>>;
 ///
 /// - `method`, `path`, `body` and `reason` are the call's.
 /// - `key` is its `Idempotency-Key`: a form that is sent twice is carried out once.
-/// - `text:NAME` and `json:NAME` become members of the body; `NAME/PLACE` replaces a value inside one.
+/// - `text:NAME` and `json:NAME` become members of the body; `NAME/PLACE` replaces a value inside one. They
+///   must not be blank, because the call means something else without them. Only `json?:NAME` may be.
 /// - All `id` together become its `filter`.
-/// - `remove` is the path of something that the call makes superfluous. It is deleted afterwards.
 /// - `then` is the next page; `{id}` in it stands for the id in the answer. With `show`, the answer is shown
 ///   first, under this title.
 pub(crate) async fn submit(State(console): State<Arc<Console>>, parts: Parts, body: Bytes) -> Response {
@@ -98,19 +98,9 @@ async fn call_api(request: &PageRequest, form: &Params) -> Result<serde_json::Va
     let body = request_body(form).map_err(|detail| bad(&detail))?;
     let body = body.and_then(|members| serde_json::to_string(&members).ok());
     let key = form.get("key").and_then(|key| HeaderValue::from_str(key).ok());
-    let mut keyed = headers.clone();
-    keyed.extend(key.map(|key| (IDEMPOTENCY_KEY, key)));
-    let what = ApiRequest { method: method.unwrap_or(Method::POST), path, body, headers: keyed };
-    let response = request.call(what).await?.body;
-    if let Some(path) = form.get("remove").filter(|path| path.starts_with(API_PREFIX)) {
-        // The call itself was successful. People who are shown a failure would repeat it.
-        if let Err(problem) =
-            request.call(ApiRequest { method: Method::DELETE, path, body: None, headers }).await
-        {
-            tracing::warn!(path, status = %problem.status, "what the call replaces could not be deleted");
-        }
-    }
-    Ok(response)
+    headers.extend(key.map(|key| (IDEMPOTENCY_KEY, key)));
+    let call = ApiRequest { method: method.unwrap_or(Method::POST), path, body, headers };
+    Ok(request.call(call).await?.body)
 }
 
 /// The body; `None` if the call has none.
@@ -122,10 +112,13 @@ fn request_body(form: &Params) -> Result<Option<Members>, String> {
         None => Members::new(),
     };
     for (field, value) in form.iter() {
-        let Some((kind @ ("text" | "json"), name)) = field.split_once(':') else { continue };
+        let Some((kind @ ("text" | "json" | "json?"), name)) = field.split_once(':') else { continue };
         let value = value.trim();
-        if value.is_empty() {
+        if value.is_empty() && kind == "json?" {
             continue;
+        }
+        if value.is_empty() {
+            return Err("a field of the form is blank: go back and fill it in".to_owned());
         }
         let raw = if kind == "text" {
             to_raw_value(value).map_err(|error| error.to_string())?
@@ -182,6 +175,20 @@ mod tests {
         assert!(body("body={}&text:a/0/b=c").is_err());
         assert_eq!(body("id=1&id=2").unwrap().unwrap(), r#"{"filter":{"ids":["1","2"]}}"#);
         assert!(body("json:content={").unwrap_err().starts_with("content is not valid JSON"));
+    }
+
+    #[test]
+    fn a_blank_field_is_refused_unless_it_is_optional() {
+        // Without their fields, these would approve a step, lift a limit, and register a placeholder.
+        for form in [
+            r#"body={"step":"approve"}&text:reject=+"#,
+            r#"body={"delivery":{"max_concurrency":null}}&json:delivery/max_concurrency="#,
+            r#"body={"name":"a","url":"x"}&text:url=%C2%A0"#,
+        ] {
+            assert!(body(form).unwrap_err().contains("blank"), "{form}");
+        }
+        assert_eq!(body(r#"body={"step":"a"}&json?:value=+"#).unwrap().unwrap(), r#"{"step":"a"}"#);
+        assert_eq!(body("json?:value=1").unwrap().unwrap(), r#"{"value":1}"#);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The form with which a person corrects the content of a message, and sends it as a new one.
+//! The form with which a person corrects the content of a message, and sends it as a new one. The hub
+//! discards the original in the same write, so it refuses a second correction.
 
 use hub_types::command;
 use hub_types::message::MessageView;
@@ -14,8 +15,6 @@ const PLACEHOLDER: &str = "‹content›";
 #[derive(Debug, Serialize)]
 pub(crate) struct Correction {
     path: String,
-    /// Whether the call also discards the original.
-    replaces: bool,
     /// The body of the call, without the content.
     body: String,
     /// The body for `curl`.
@@ -33,10 +32,8 @@ pub(crate) fn correction(message: &MessageView<'_>) -> Result<Option<Correction>
     let body = compact(&serde_json::to_string(&MessageInput { content: None, ..request })?);
     let by_hand = format!(r#"{},"content":{PLACEHOLDER}}}"#, body.strip_suffix('}').unwrap_or(&body));
 
-    let query = if message.needs_replacement() { format!("?replaces={}", message.id) } else { String::new() };
     Ok(Some(Correction {
-        path: format!("/api/v1/messages{query}"),
-        replaces: message.needs_replacement(),
+        path: format!("/api/v1/messages?replaces={}", message.id),
         body,
         by_hand,
         command: command::messages_send(message, PLACEHOLDER),

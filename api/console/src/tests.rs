@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::http::header::{COOKIE, LOCATION};
 use axum::http::{HeaderMap, Request, StatusCode};
 use axum::response::Response;
-use axum::routing::{delete, get, post};
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures::FutureExt;
 use http_body_util::BodyExt;
@@ -71,36 +71,33 @@ pub(crate) fn attempt(mut result: Value) -> Value {
     result
 }
 
-#[test]
-fn what_was_sent_is_no_failure_if_the_old_letter_stays() {
-    let api = api("/api/v1/other", Value::Null)
-        .route("/api/v1/messages", post(|| async { Json(json!({"id": "2"})) }));
-    let form = "form=k&method=POST&path=/api/v1/messages&body={}&remove=/api/v1/dead-letters/1&then=/ui/messages/{id}&done=sent";
-    let request = Request::post("/ui/act").header(COOKIE, "message-hub-form=k").body(Body::from(form));
-    let done = respond(api, request.unwrap());
-    assert_eq!(done.status(), StatusCode::SEE_OTHER);
-    assert_eq!(done.headers()[LOCATION], "/ui/messages/2?done=sent");
+/// Posts a form with these fields.
+fn submit(api: Router, fields: &str) -> Response {
+    let request = Request::post("/ui/act").header(COOKIE, "message-hub-form=k");
+    respond(api, request.body(Body::from(format!("form=k&{fields}"))).unwrap())
 }
 
-/// Sends a form that calls `POST /messages`, and afterwards deletes a dead letter. The API answers with
-/// `status` and the key that it gets.
+/// Sends a form that calls `POST /messages`. The API answers with `status` and the key that it gets.
 fn submit_form(status: StatusCode, key: &str) -> Response {
     let key_of =
         |headers: HeaderMap| headers.get("idempotency-key").map(|key| key.to_str().unwrap().to_owned());
-    let api = api("/api/v1/other", Value::Null)
-        .route(
-            "/api/v1/messages",
-            post(move |headers: HeaderMap| async move { (status, Json(json!({"id": key_of(headers)}))) }),
-        )
-        .route(
-            "/api/v1/dead-letters/1",
-            delete(move |headers: HeaderMap| async move { assert_eq!(key_of(headers), None) }),
-        );
-    let form = format!(
-        "form=k&key={key}&path=/api/v1/messages&body={{}}&remove=/api/v1/dead-letters/1&then=/ui/messages/{{id}}"
+    let api = api("/api/v1/other", Value::Null).route(
+        "/api/v1/messages",
+        post(move |headers: HeaderMap| async move { (status, Json(json!({"id": key_of(headers)}))) }),
     );
-    let request = Request::post("/ui/act").header(COOKIE, "message-hub-form=k").body(Body::from(form));
-    respond(api, request.unwrap())
+    submit(api, &format!("key={key}&path=/api/v1/messages&body={{}}&then=/ui/messages/{{id}}"))
+}
+
+#[test]
+fn every_correction_replaces_its_dead_letter() {
+    let mut refused = message("dead_letter", "replay");
+    refused["attempts"] = json!([attempt(json!({"outcome": "rejected", "http_status": 422}))]);
+
+    let text = page(api(&format!("/api/v1/messages/{ID}"), refused), &format!("/ui/messages/{ID}"));
+
+    for expected in [format!(r#"messages?replaces={ID}">"#), format!("--replaces {ID}")] {
+        assert!(text.contains(&expected), "{expected}: {text}");
+    }
 }
 
 #[test]

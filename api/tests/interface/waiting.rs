@@ -218,7 +218,7 @@ async fn for_other_content_if_its_target_refused_it() {
         "reason": "replay",
         "explanation": "the hub has given up: target answered 422; unless its target has changed, the same content would be \
                         refused again, so correct it and send it as a new message",
-        "action": "message-hub messages send --sender shop --target stock --type t --priority 4 --content 1",
+        "action": "message-hub messages send --sender shop --target stock --type t --replaces ID --priority 4 --content 1",
     });
     let update: RecordUpdate = |record| {
         record.status = Status::DeadLetter;

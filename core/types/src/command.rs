@@ -130,7 +130,7 @@ pub const SEND_PATTERN: &str = "messages send --keep-reply? --sender={} --target
 /// Stands for an address that only the reader knows. `services register` refuses it.
 pub const ADDRESS_PLACEHOLDER: &str = "URL";
 
-/// The command that sends `content` in place of that of a message.
+/// The command that replaces a dead letter with a message that has this `content`.
 #[must_use]
 pub fn messages_send(message: &MessageView<'_>, content: &str) -> String {
     let values = [
@@ -140,7 +140,7 @@ pub fn messages_send(message: &MessageView<'_>, content: &str) -> String {
         message.message_type.to_string(),
         message.ordering_key.as_deref().unwrap_or_default().to_owned(),
         message.tenant.as_deref().unwrap_or_default().to_owned(),
-        if message.needs_replacement() { message.id.to_string() } else { String::new() },
+        message.id.to_string(),
         message.priority.to_string(),
         message.max_retries.map(|retries| retries.to_string()).unwrap_or_default(),
         message.metadata.as_deref().map(|json| compact(json.get())).unwrap_or_default(),

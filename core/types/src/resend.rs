@@ -43,13 +43,6 @@ pub enum ResendError {
 }
 
 impl MessageView<'_> {
-    /// Whether the correction of this dead letter needs `?replaces`, to get its place in an ordering key, its
-    /// schedule or its topic.
-    #[must_use]
-    pub const fn needs_replacement(&self) -> bool {
-        self.ordering_key.is_some() || self.schedule.is_some() || self.topic.is_some()
-    }
-
     /// The request that sends this message again, as a new one. If the node has hidden the contents, the
     /// request has neither the original's content nor its metadata.
     ///
