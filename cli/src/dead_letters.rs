@@ -2,9 +2,10 @@
 
 use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
+use hub_core::error::code;
 use hub_core::id::{MessageId, ServiceName};
 use indicatif::{ProgressBar, ProgressStyle};
-use message_hub_client::{Call, Client, JobAction, JobFilter, push_query};
+use message_hub_client::{Call, Client, JobAction, JobFilter, OutOfOrder, push_query};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -50,7 +51,14 @@ enum Command {
     #[command(override_usage = "message-hub dead-letters replay [OPTIONS] <IDS>...
        message-hub dead-letters replay [OPTIONS] --service <SERVICE>
        message-hub dead-letters replay [OPTIONS] --all")]
-    Replay(Box<Selection>),
+    Replay {
+        /// What to do with those that have an ordering key and are not strict, and so would arrive after
+        /// newer messages: `send` them anyway, or `skip` them. Required if there are any.
+        #[arg(long, value_name = "send|skip")]
+        out_of_order: Option<OutOfOrder>,
+        #[command(flatten)]
+        selection: Box<Selection>,
+    },
     /// Give dead letters up for good.
     #[command(override_usage = "message-hub dead-letters discard [OPTIONS] <IDS>...
        message-hub dead-letters discard [OPTIONS] --service <SERVICE>
@@ -99,10 +107,12 @@ impl Selection {
         client: &Client,
         output: Output,
         action: JobAction,
+        out_of_order: Option<OutOfOrder>,
         call: impl Fn(MessageId) -> Call,
     ) -> Result<(), Failure> {
         if !self.ids.is_empty() {
-            return call_each(client, output, &self.ids, |id| call(id).reason(self.reason.clone())).await;
+            let call = |id| call(id).reason(self.reason.clone());
+            return call_each(client, output, &self.ids, out_of_order, call).await;
         }
 
         let kind = JobKind::DeadLetters;
@@ -112,7 +122,13 @@ impl Selection {
             target_reason: self.target_reason.clone(),
             ..self.choice.to_filter(kind)
         };
-        let request = JobRequest { action, filter, options: &self.options, reason: self.reason.as_deref() };
+        let request = JobRequest {
+            action,
+            filter,
+            out_of_order,
+            options: &self.options,
+            reason: self.reason.as_deref(),
+        };
         bulk::run(client, output, kind, request).await
     }
 }
@@ -185,13 +201,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             let response = client.send(Call::get(format!("/api/v1/dead-letters/{id}"))).await?;
             messages::show(output, &response)
         }
-        Command::Replay(selection) => {
-            let replay = |id| Call::post(format!("/api/v1/dead-letters/{id}/replay"));
-            selection.run(&client, output, JobAction::Replay, replay).await
+        Command::Replay { out_of_order, selection } => {
+            let query = if out_of_order == Some(OutOfOrder::Send) { "?out_of_order=send" } else { "" };
+            let replay = |id| Call::post(format!("/api/v1/dead-letters/{id}/replay{query}"));
+            selection.run(&client, output, JobAction::Replay, out_of_order, replay).await
         }
         Command::Discard(selection) => {
             let discard = |id| Call::delete(format!("/api/v1/dead-letters/{id}"));
-            selection.run(&client, output, JobAction::Discard, discard).await
+            selection.run(&client, output, JobAction::Discard, None, discard).await
         }
         Command::Jobs(jobs) => jobs.run(&client, output, JobKind::DeadLetters).await,
     }
@@ -202,6 +219,7 @@ async fn call_each(
     client: &Client,
     output: Output,
     ids: &[MessageId],
+    out_of_order: Option<OutOfOrder>,
     call: impl Fn(MessageId) -> Call,
 ) -> Result<(), Failure> {
     let bar = if ids.len() > 1 && output::is_stderr_terminal() {
@@ -220,6 +238,14 @@ async fn call_each(
                 let status = document.pointer("/status").and_then(Value::as_str).unwrap_or("done");
                 rows.push(vec![id.to_string(), status.to_owned()]);
                 documents.push(document);
+            }
+            Err(error)
+                if out_of_order == Some(OutOfOrder::Skip)
+                    && error
+                        .problem()
+                        .is_some_and(|problem| problem.code == code::OUT_OF_ORDER.to_string()) =>
+            {
+                bar.suspend(|| output::note(&format!("left out: {id} would arrive out of order")));
             }
             Err(error) => {
                 let failure = Failure::Client(error);

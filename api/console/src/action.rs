@@ -26,6 +26,8 @@ const REASON: HeaderName = HeaderName::from_static("hub-reason");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The code of a refusal because the key was used for another request.
 const KEY_REUSED: &str = "HUB-1204";
+/// The code of a replay that needs a choice.
+const OUT_OF_ORDER: &str = "HUB-1216";
 /// The reason in the audit log if the person gives none.
 const DEFAULT_REASON: &str = "in the console";
 /// Where the calls of the API are.
@@ -73,6 +75,16 @@ pub(crate) async fn submit(State(console): State<Arc<Console>>, parts: Parts, bo
         Err(problem) if problem.body["code"] == KEY_REUSED => {
             let detail = "you sent this form before, with other content: check what came of it, then reload the page and try again";
             problem_page(&request, &Problem::new(StatusCode::CONFLICT, "Nothing was done", detail)).await
+        }
+        Err(problem) if problem.body["code"] == OUT_OF_ORDER => {
+            let fields = Serde(form.iter().collect::<Vec<_>>());
+            let data = context! { problem => Serde(&problem.body), call_path => form.get("path"), fields };
+            render(
+                &request,
+                problem.status,
+                me,
+                Page::plain("out_of_order.html", "Replay out of order?", data),
+            )
         }
         Err(problem) => form_problem_page(&request, &problem, &form).await,
     }

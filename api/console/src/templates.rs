@@ -23,6 +23,7 @@ const FILES: &[(&str, &str)] = files![
     "login.html",
     "message.html",
     "messages.html",
+    "out_of_order.html",
     "overview.html",
     "parts.html",
     "problem.html",

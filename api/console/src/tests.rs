@@ -550,6 +550,37 @@ fn the_job_of_a_preview_has_the_filter_of_the_page_and_ends_where_the_count_did(
 }
 
 #[test]
+fn the_preview_of_a_replay_counts_what_would_be_out_of_order_and_offers_both_choices() {
+    let preview = json!({"matched": 5, "out_of_order": 2, "newest": [], "cutoff": "2026-11-23T09:00:00Z"});
+    let api = api("/api/v1/other", Value::Null)
+        .route("/api/v1/dead-letters/jobs", post(|| async { Json(preview) }));
+
+    let text = page(api, "/ui/dead-letters/preview?action=replay").replace("&quot;", "'");
+
+    assert!(text.contains("2 of them would arrive after") && !text.contains(">Replay 5 dead"), "{text}");
+    for choice in ["send", "skip"] {
+        for expected in [format!("'out_of_order':'{choice}'"), format!("--out-of-order {choice}")] {
+            assert!(text.contains(&expected), "{expected}: {text}");
+        }
+    }
+}
+
+#[test]
+fn a_replay_that_would_be_out_of_order_asks_for_a_choice() {
+    let refuse = || async { (StatusCode::CONFLICT, Json(json!({"code": "HUB-1216", "message_id": ID}))) };
+    let api = api("/api/v1/other", Value::Null).fallback(refuse);
+
+    let job = text(submit(api.clone(), "path=/api/v1/dead-letters/jobs&id=1&text:action=replay"));
+    for expected in [r#"name="id" value="1""#, r#"name="text:out_of_order" value="skip""#, r#"name="path""#] {
+        assert!(job.contains(expected), "{expected}: {job}");
+    }
+
+    let single = text(submit(api, "path=/api/v1/dead-letters/1/replay"));
+    assert!(single.contains("replay?out_of_order=send"), "{single}");
+    assert_eq!(single.matches(r#"name="path""#).count(), 1, "{single}");
+}
+
+#[test]
 fn the_valid_token_of_a_proxy_counts_when_the_session_has_ended() {
     let session = |headers: HeaderMap| async move {
         let is_valid = headers["authorization"] == "Bearer valid";

@@ -90,6 +90,8 @@ const SENDERS_AND_TARGETS: &[Scope] =
     &[Scope::MessagesSend, Scope::MessagesAdmin, Scope::MessagesReceive, Scope::ServicesRegister];
 const JOB_START: &[&[Code]] =
     &[BODY, STORE, CONTROL, CONTROL_WRITE, &[code::TOO_MANY_JOBS, code::NO_MESSAGE]];
+const DEAD_LETTER_JOB_START: &[&[Code]] =
+    &[BODY, STORE, CONTROL, CONTROL_WRITE, &[code::TOO_MANY_JOBS, code::NO_MESSAGE, code::OUT_OF_ORDER]];
 const JOB_STOP: &[&[Code]] = &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::NO_JOB]];
 const REGISTRATION: &[Code] = &[
     code::REVISION,
@@ -157,7 +159,10 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
             (Some(CONSUMERS), &[BODY, STORE_WRITE, CONTROL, MESSAGE, &[code::DEFERRAL_PENDING]])
         }
         "discardDeadLetter" => (Some(SENDERS_AND_TARGETS), &[NO_BODY, STORE_WRITE, MESSAGE]),
-        "replayDeadLetter" => (Some(SENDERS_AND_TARGETS), &[NO_BODY, STORE_WRITE, MESSAGE, &[code::EXPIRED]]),
+        "replayDeadLetter" => (
+            Some(SENDERS_AND_TARGETS),
+            &[NO_BODY, STORE_WRITE, MESSAGE, &[code::EXPIRED, code::OUT_OF_ORDER]],
+        ),
         "registerService" => (Some(OWNERS), &[BODY, CONTROL, CONTROL_WRITE, REGISTRATION]),
         "patchService" => (
             Some(OWNERS),
@@ -216,7 +221,7 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "signIn" => (None, &[NO_BODY, ANY_TOKEN]),
         "signOut" => (None, &[NO_BODY]),
         "rotateServiceSecret" => (Some(OWNERS), &[BODY, CONTROL_WRITE, GUARDED, &[code::TOO_MANY_SECRETS]]),
-        "startDeadLetterJob" => (Some(DEAD_LETTER_OPERATORS), JOB_START),
+        "startDeadLetterJob" => (Some(DEAD_LETTER_OPERATORS), DEAD_LETTER_JOB_START),
         "startMessageJob" => (Some(MESSAGE_OPERATORS), JOB_START),
         "listDeadLetterJobs" => (Some(DEAD_LETTER_OPERATORS), &[CONTROL]),
         "listMessageJobs" => (Some(MESSAGE_OPERATORS), &[CONTROL]),

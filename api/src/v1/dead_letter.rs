@@ -1,6 +1,7 @@
 //! Dead letters: messages that the hub gave up on, to be sent again or discarded.
 
 mod groups;
+pub(super) mod order;
 
 use std::sync::Arc;
 
@@ -132,6 +133,7 @@ fn no_dead_letter() -> Problem {
 /// Send a dead letter again
 ///
 /// The message keeps its id and its attempts; `retry_count` starts again. Refused if the message has expired.
+/// One that has an ordering key and is not strict needs `out_of_order=send`.
 #[utoipa::path(
     post,
     path = "/api/v1/dead-letters/{id}/replay",
@@ -139,6 +141,7 @@ fn no_dead_letter() -> Problem {
     tag = "dead letters",
     params(
         ("id" = String, Path, description = "The message's id.", format = "uuid"),
+        ("out_of_order" = Option<crate::enums::OutOfOrder>, Query, description = "`send`: replay it even if it would arrive after newer messages of its ordering key. Otherwise, that is refused."),
         ReasonHeader,
     ),
     responses((status = 200, description = "The message waits for delivery.", body = DeadLetterView)),
@@ -147,13 +150,13 @@ async fn replay(
     State(hub): State<Arc<Hub>>,
     change: ChangeRequest,
     Path(id): Path<String>,
-    params: Params,
+    mut params: Params,
     body: Body,
 ) -> Result<Json<DeadLetterView>, Problem> {
+    let out_of_order = params.parsed("out_of_order", "send or skip");
     let id = authorize_change(&hub, &change, Action::Replay, &id, params, body).await?;
     let work = async {
-        let deadline = hub.deadline();
-        let replayed = hub.store_call(deadline, hub.store.replay(id, deadline)).await?;
+        let replayed = order::replay(&hub, &change.caller, id, out_of_order).await?;
         let instead = match replayed {
             DeadLetterOutcome::Conflict(Status::Delivered | Status::Discarded) => {
                 // People who have lost the response to their first replay must not deliver the message twice.

@@ -1,16 +1,18 @@
 //! Dead letters.
 
+use std::sync::Arc;
+
 use hub_core::access::Scope;
 use hub_core::delivery::AttemptOutcome;
 use hub_core::error::code;
 use hub_core::id::{MessageId, NodeId};
-use hub_core::message::{Attempt, Record, Status};
+use hub_core::message::{Attempt, Extras, Record, Status};
 use hub_core::time::Timestamp;
 use serde_json::{Value, json};
 
 use crate::access::hs256;
 use crate::fakes::NOW_MS;
-use crate::harness::{Call, Harness, admin, token};
+use crate::harness::{Call, Harness, TestResponse, admin, token};
 
 const DEAD_LETTERS: &str = "/api/v1/dead-letters";
 const GROUPS: &str = "/api/v1/dead-letters/groups";
@@ -90,6 +92,72 @@ async fn refusals() {
         .await
         .expect(400)
         .rejected(code::BAD_REQUEST);
+}
+
+/// Adds a dead letter with an ordering key.
+async fn keyed_dead_letter(harness: &Harness, is_strict: bool) -> String {
+    let id = dead_letter(harness, Some(("ordering_key", json!("ada")))).await;
+    let mut records = harness.fakes.store.records.lock();
+    let record = records.get_mut(&id.parse::<MessageId>().unwrap()).unwrap();
+    record.message.extras = is_strict.then(|| Arc::new(Extras { strict: true, ..Extras::default() }));
+    id
+}
+
+#[tokio::test]
+async fn a_dead_letter_whose_key_has_gone_on_is_replayed_only_by_choice() {
+    let harness = Harness::new();
+    let replay = async |id: &str, query: &str| {
+        harness.call(Call::post(&format!("{DEAD_LETTERS}/{id}/replay{query}")).admin()).await
+    };
+
+    let passed = keyed_dead_letter(&harness, false).await;
+    for query in ["", "?out_of_order=skip"] {
+        replay(&passed, query).await.expect(409).rejected(code::OUT_OF_ORDER);
+    }
+    replay(&passed, "?out_of_order=yes").await.expect(400);
+    replay(&passed, "?out_of_order=send").await.expect(200);
+
+    replay(&keyed_dead_letter(&harness, true).await, "").await.expect(200);
+}
+
+async fn replay_job(harness: &Harness, out_of_order: Option<&str>, dry_run: bool) -> TestResponse {
+    let job = json!({"action": "replay", "filter": {}, "out_of_order": out_of_order, "dry_run": dry_run});
+    harness.call(Call::post(&format!("{DEAD_LETTERS}/jobs")).admin().json(&job)).await
+}
+
+#[tokio::test]
+async fn a_job_that_would_replay_out_of_order_is_counted_and_needs_a_choice() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    dead_letter(&harness, None).await;
+    keyed_dead_letter(&harness, true).await;
+    replay_job(&harness, None, false).await.expect(202);
+
+    let passed = keyed_dead_letter(&harness, false).await;
+    let refused = replay_job(&harness, None, false).await.expect(409);
+    assert_eq!(refused.rejected(code::OUT_OF_ORDER).json()["message_id"], passed);
+
+    let all = replay_job(&harness, None, true).await.expect(200).json();
+    assert_eq!((&all["matched"], &all["out_of_order"]), (&json!(3), &json!(1)));
+    let others = replay_job(&harness, Some("skip"), true).await.expect(200).json();
+    assert_eq!((&others["matched"], &others["excluded"][0]["ids"]), (&json!(2), &json!([passed])));
+
+    for choice in ["skip", "send"] {
+        replay_job(&harness, Some(choice), false).await.expect(202);
+    }
+    let state = harness.fakes.control.view();
+    let skips: Vec<_> = state.jobs.running().map(|job| job.spec.selector.skips_out_of_order).collect();
+    assert_eq!(skips, [true, true, false]);
+}
+
+#[tokio::test]
+async fn until_the_upgrade_is_finished_a_replay_needs_a_choice_but_cannot_skip() {
+    let harness = Harness::new();
+    replay_job(&harness, None, false).await.expect(202);
+    keyed_dead_letter(&harness, false).await;
+
+    replay_job(&harness, None, false).await.expect(409).rejected(code::OUT_OF_ORDER);
+    assert_eq!(replay_job(&harness, Some("skip"), false).await.expect(422).pointers(), ["/out_of_order"]);
+    replay_job(&harness, Some("send"), false).await.expect(202);
 }
 
 /// Sends one message that ends in this way.
@@ -270,17 +338,6 @@ async fn reasons_that_differ_in_an_id_are_one_group_whose_filter_lists_and_takes
     }
 }
 
-#[tokio::test]
-async fn a_filter_on_the_reason_does_not_give_it_away_to_the_manager_of_the_sender() {
-    let harness = with_mixed_causes().await;
-
-    for (service, count) in [("stock", 1), ("shop", 0)] {
-        let manager = hs256(&json!({"sub": "ada", "exp": NOW_MS, "manages": [service]}));
-        let call = Call::get(&format!("{DEAD_LETTERS}?target_reason=no+handler")).token(&manager);
-        assert_eq!(harness.call(call).await.expect(200).json()["items"].as_array().unwrap().len(), count);
-    }
-}
-
 /// The size of each group of dead letters with these reasons. Its filter must take as many.
 async fn group_sizes(harness: Harness, reasons: &[impl AsRef<str>]) -> Vec<u64> {
     let letters: Vec<_> = reasons.iter().map(|reason| ("created", reason.as_ref())).collect();
@@ -321,6 +378,17 @@ async fn a_long_reason_is_cut_after_its_ids_are_masked() {
 async fn until_the_upgrade_is_finished_each_text_is_a_group_of_its_own() {
     let long = "no ".repeat(100);
     assert_eq!(group_sizes(Harness::new(), &["no order 1", "no order 2", long.as_str()]).await, [1, 1, 1]);
+}
+
+#[tokio::test]
+async fn a_filter_on_the_reason_does_not_give_it_away_to_the_manager_of_the_sender() {
+    let harness = with_mixed_causes().await;
+
+    for (service, count) in [("stock", 1), ("shop", 0)] {
+        let manager = hs256(&json!({"sub": "ada", "exp": NOW_MS, "manages": [service]}));
+        let call = Call::get(&format!("{DEAD_LETTERS}?target_reason=no+handler")).token(&manager);
+        assert_eq!(harness.call(call).await.expect(200).json()["items"].as_array().unwrap().len(), count);
+    }
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
-use message_hub_client::{JobAction, JobFilter, JobInput};
+use message_hub_client::{JobAction, JobFilter, JobInput, OutOfOrder};
 
 use super::JobKind;
 use crate::{completers, time_args};
@@ -89,6 +89,8 @@ pub(crate) struct JobRequest<'a> {
     pub(crate) action: JobAction,
     /// Which messages.
     pub(crate) filter: JobFilter,
+    /// The user's choice for a replay.
+    pub(crate) out_of_order: Option<OutOfOrder>,
     /// How it runs.
     pub(crate) options: &'a JobOptions,
     /// Why, for the record.
@@ -101,6 +103,7 @@ impl JobRequest<'_> {
         JobInput {
             action: self.action,
             filter: self.filter.clone(),
+            out_of_order: self.out_of_order,
             rate_per_second: self.options.rate,
             reason: self.reason.map(String::from),
             dry_run: Some(true),
@@ -128,7 +131,13 @@ mod tests {
         };
         let options = JobOptions { rate: Some(50), ..JobOptions::default() };
         let filter = choice.to_filter(JobKind::DeadLetters);
-        let request = JobRequest { action: JobAction::Replay, filter, options: &options, reason: None };
+        let request = JobRequest {
+            action: JobAction::Replay,
+            filter,
+            out_of_order: None,
+            options: &options,
+            reason: None,
+        };
         let expected = json!({
             "action": "replay",
             "filter": {"service": "orders", "error_contains": "timeout"},

@@ -73,6 +73,8 @@ struct Preview {
     history_since: Option<String>,
     #[serde(default)]
     sagas: u64,
+    #[serde(default)]
+    out_of_order: u64,
 }
 
 #[derive(Deserialize)]
@@ -136,6 +138,12 @@ pub(crate) async fn run(
             exclusion.ids.iter().for_each(|id| output::note(&format!("  {id}")));
         }
     }
+    if preview.out_of_order > 0 {
+        let count = kind.count(preview.out_of_order, false);
+        output::note(&format!(
+            "warning: {count} would arrive after newer messages with the same ordering key"
+        ));
+    }
     if let Some(since) = &preview.history_since {
         output::note(&format!(
             "warning: the history begins at {since}; a message that ended earlier cannot be resent"
@@ -162,6 +170,12 @@ pub(crate) async fn run(
     if matches_none {
         output::note("nothing matches, so there is nothing to do");
         return Ok(());
+    }
+    if preview.out_of_order > 0 && request.out_of_order.is_none() {
+        output::note(
+            "error: add --out-of-order send to replay them anyway, or --out-of-order skip to leave them out",
+        );
+        return Err(Failure::Reported(Exit::Refused));
     }
     warn_if_rejected(client, kind, &request).await;
     if !request.options.yes && !confirm(kind, &request, &preview)? {
@@ -233,6 +247,7 @@ mod tests {
                 cutoff: None,
                 history_since: None,
                 sagas: 0,
+                out_of_order: 0,
                 matched,
                 more,
                 newest: Vec::new(),

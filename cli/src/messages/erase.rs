@@ -60,6 +60,7 @@ impl Erase {
                 correlation_id: self.correlation_id,
                 ..self.choice.to_filter(JobKind::Messages)
             },
+            out_of_order: None,
             options: &self.options,
             reason: self.reason.as_deref(),
         };

@@ -107,7 +107,7 @@ impl Cancel {
         let filter = JobFilter { status: self.status.clone(), ..self.choice.to_filter(JobKind::Messages) };
         let options = &self.options;
         let reason = self.reason.as_deref();
-        let request = JobRequest { action: JobAction::Cancel, filter, options, reason };
+        let request = JobRequest { action: JobAction::Cancel, filter, out_of_order: None, options, reason };
         bulk::run(client, output, JobKind::Messages, request).await
     }
 }

@@ -48,7 +48,8 @@ impl Resend {
                 JobFilter { status: self.status.clone(), ..self.choice.to_filter(JobKind::Messages) };
             let options = &self.options;
             let reason = self.reason.as_deref();
-            let request = JobRequest { action: JobAction::Resend, filter, options, reason };
+            let request =
+                JobRequest { action: JobAction::Resend, filter, out_of_order: None, options, reason };
             return bulk::run(client, output, JobKind::Messages, request).await;
         };
         let message: MessageView<'_> =

@@ -7,6 +7,7 @@ mod backup;
 mod bench;
 mod commands;
 mod contract;
+mod dead_letters;
 mod dev;
 mod doctor;
 mod encryption;

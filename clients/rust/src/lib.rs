@@ -30,7 +30,8 @@ pub use hub_types::consumer::{
     SnoozeInput,
 };
 pub use hub_types::enums::{
-    BodyFormat, DeliveryMode, Group, HealthCheckKind, JobAction, KeyForm, KeyOrdering, SagaResolution,
+    BodyFormat, DeliveryMode, Group, HealthCheckKind, JobAction, KeyForm, KeyOrdering, OutOfOrder,
+    SagaResolution,
 };
 pub use hub_types::id::MessageId;
 pub use hub_types::job::{JobFilter, JobInput};

@@ -24,6 +24,8 @@ pub enum Exclusion {
     SagaStep,
     /// It has an ordering key.
     Ordered,
+    /// It is a dead letter that its ordering key has not waited for.
+    OutOfOrder,
     /// An earlier resend has made it.
     Resent,
     /// It is a subscriber's copy, and the job takes its publication.
@@ -46,6 +48,9 @@ impl Exclusion {
     pub fn find(spec: &JobSpec, record: &Record, now: Timestamp) -> Option<Self> {
         let message = &record.message;
         match spec.action {
+            Action::Replay if spec.selector.skips_out_of_order && record.replays_out_of_order() => {
+                return Some(Self::OutOfOrder);
+            }
             Action::Replay | Action::Discard => return None,
             Action::Cancel => {
                 return (message.saga().is_some() && spec.selector.ids.is_empty()).then_some(Self::SagaStep);
@@ -106,6 +111,7 @@ impl Exclusion {
             Self::Expired => "expired",
             Self::Saga | Self::SagaStep => "saga",
             Self::Ordered => "ordered",
+            Self::OutOfOrder => "out_of_order",
             Self::Resent => "resent",
             Self::TopicCopy => "topic_copy",
             Self::Erased => "erased",
@@ -127,6 +133,7 @@ impl Exclusion {
                 "part of a saga, which waits for it; an operator can abort the saga, or cancel by id"
             }
             Self::Ordered => "ordered by a key, so it would arrive after newer ones; resend by id",
+            Self::OutOfOrder => "ordered by a key, so it would arrive after newer ones",
             Self::Resent => "made by an earlier resend",
             Self::TopicCopy => "copied from a publication, which is resent itself",
             Self::Erased => "already erased",

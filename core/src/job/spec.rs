@@ -127,6 +127,9 @@ pub struct Selector {
     pub with_copies: bool,
     /// The service that lacks the publications of `target`. Only for [`Action::Backfill`].
     pub subscriber: Option<ServiceName>,
+    /// Whether to leave out what a replay would deliver [out of order](Record::replays_out_of_order). Only
+    /// for [`Action::Replay`].
+    pub skips_out_of_order: bool,
 }
 
 /// The specification of a job.
@@ -151,6 +154,9 @@ impl JobSpec {
     /// The formats that the job needs.
     #[must_use]
     pub const fn formats(&self) -> Formats {
+        if self.selector.skips_out_of_order {
+            return Formats::V0_7;
+        }
         if self.selector.tenant.is_some() {
             return Formats::V0_5;
         }

@@ -185,6 +185,13 @@ impl Record {
         self.status == Status::DeadLetter && self.message.is_strict()
     }
 
+    /// Whether it is a dead letter that its ordering key has not waited for, so that a replay would deliver
+    /// it after newer messages.
+    #[must_use]
+    pub fn replays_out_of_order(&self) -> bool {
+        self.status == Status::DeadLetter && self.message.ordering_key.is_some() && !self.message.is_strict()
+    }
+
     /// Whether it is a strict dead letter whose ordering key has gone on without it.
     #[must_use]
     pub fn is_expired_head(&self, now: Timestamp) -> bool {

@@ -49,8 +49,8 @@ commands! {
     dead_letters_replay(id) = "dead-letters replay {}";
     dead_letters_discard(id) = "dead-letters discard {}";
     #[expect(clippy::too_many_arguments, reason = "one for each option")]
-    dead_letters_replay_all(service, sender, message_type, tenant, reason, error, target_reason, after, before) =
-        "dead-letters replay --service={} --sender={} --type={} --tenant={} --dead-reason={} --exact-error={} --target-reason={} --after={} --before={}";
+    dead_letters_replay_all(service, sender, message_type, tenant, reason, error, target_reason, after, before, out_of_order) =
+        "dead-letters replay --service={} --sender={} --type={} --tenant={} --dead-reason={} --exact-error={} --target-reason={} --after={} --before={} --out-of-order={}";
     #[expect(clippy::too_many_arguments, reason = "one for each option")]
     dead_letters_discard_all(service, sender, message_type, tenant, reason, error, target_reason, after, before) =
         "dead-letters discard --service={} --sender={} --type={} --tenant={} --dead-reason={} --exact-error={} --target-reason={} --after={} --before={}";

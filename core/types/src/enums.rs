@@ -127,6 +127,9 @@ enums! {
         Backfill = "backfill",
     }
 
+    /// What a replay does with a dead letter that would arrive after newer messages of its ordering key.
+    OutOfOrder { Send = "send", Skip = "skip" }
+
     /// An operator's word on a stuck step.
     SagaResolution { Done = "done", Failed = "failed" }
 

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::enums::JobAction;
+use crate::enums::{JobAction, OutOfOrder};
 use crate::id::{MessageId, ServiceName};
 use crate::time::Timestamp;
 
@@ -20,6 +20,10 @@ pub struct JobInput {
     pub action: JobAction,
     /// Which messages. `{}` takes all dead letters.
     pub filter: JobFilter,
+    /// Only to replay: whether to `send` or `skip` the dead letters that have an ordering key and are not
+    /// strict. They would arrive after newer messages. Required if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub out_of_order: Option<OutOfOrder>,
     /// Maximum rate; default 100.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::job::{Action, Job, JobId};
-pub(crate) use preview::{exceeded_history, find_matches};
+pub(crate) use preview::{COUNT_TIMEOUT, PAGE_SIZE, exceeded_history, find_matches};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 pub use view::{JobExclusion, JobPage, JobPreview, JobView};

@@ -15,7 +15,7 @@ use hub_core::job::{Action, Job, JobSpec};
 use hub_core::port::Consistency;
 use hub_types::job::JobInput;
 
-use super::parse::{Requester, job_spec};
+use super::parse::{JobRequest, Requester, job_request};
 use super::preview::preview;
 use super::{JobKind, JobPreview, JobView, job_id};
 use crate::extract::{Caller, Params, read_body, reject_preconditions};
@@ -24,6 +24,7 @@ use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::prefix::PREFIX;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, ChangeResult, unexpected_reply};
+use crate::v1::dead_letter::order;
 use crate::v1::message::find;
 
 /// Largest body: a thousand ids, and white space.
@@ -34,7 +35,8 @@ const MAX_BODY: usize = 128 << 10;
 /// The job takes the dead letters that match and died before it began, newest first, and each only once. It
 /// survives the end of any node. It fills at most half of the space that scheduled messages leave in a
 /// target's backlog, and waits for room with the rest. With `dry_run`, the answer is 200 with the number of
-/// matches and the newest of them, and nothing changes.
+/// matches and the newest of them, and nothing changes. A replay needs `out_of_order` if one of the dead
+/// letters has an ordering key and is not strict.
 #[utoipa::path(
     post,
     path = "/api/v1/dead-letters/jobs",
@@ -106,7 +108,7 @@ async fn begin(
     let requested_at = hub.clock.now();
     let requester =
         Requester { by: change.decided_by(Scope::MessagesAdmin), reason: change.comment(), requested_at };
-    let (mut spec, is_dry) = job_spec(&body.bytes, kind, requester)?;
+    let JobRequest { mut spec, out_of_order, is_dry } = job_request(&body.bytes, kind, requester)?;
     if !change.caller.0.has_scope(Scope::MessagesAdmin) {
         authorize_repair(hub, &change.caller, &spec).await?;
     }
@@ -120,6 +122,10 @@ async fn begin(
     if is_dry {
         return preview(hub, &change.caller, &spec).await;
     }
+    if spec.action == Action::Replay {
+        order::apply_to_job(hub, &mut spec, out_of_order).await?;
+    }
+
     change.reason.clone_from(&spec.reason);
     let action = audit_action(spec.action);
     let target = audit_target(&spec);

@@ -8,7 +8,7 @@ use hub_core::id::MessageId;
 use hub_core::job::{Action, JobSpec, MAX_IDS, MAX_PER_SECOND, Selector};
 use hub_core::message::Status;
 use hub_core::time::Timestamp;
-use hub_types::enums::JobAction;
+use hub_types::enums::{JobAction, OutOfOrder};
 use hub_types::job::{JobFilter, JobInput};
 
 use super::JobKind;
@@ -27,10 +27,17 @@ pub(super) struct Requester {
     pub(super) requested_at: Timestamp,
 }
 
-/// Parses the spec. The flag says whether it is a dry run.
-pub(super) fn job_spec(body: &[u8], kind: JobKind, requester: Requester) -> Result<(JobSpec, bool), Problem> {
+/// What a request asks for.
+#[derive(Debug)]
+pub(super) struct JobRequest {
+    pub(super) spec: JobSpec,
+    pub(super) out_of_order: Option<OutOfOrder>,
+    pub(super) is_dry: bool,
+}
+
+pub(super) fn job_request(body: &[u8], kind: JobKind, requester: Requester) -> Result<JobRequest, Problem> {
     let (input, errors) = json::read_fields(body, |reader| read(reader, kind))?;
-    let Some(JobInput { action, filter, rate_per_second, reason, dry_run }) =
+    let Some(JobInput { action, filter, out_of_order, rate_per_second, reason, dry_run }) =
         input.filter(|_| errors.is_empty())
     else {
         return Err(Problem::fields(errors));
@@ -45,17 +52,17 @@ pub(super) fn job_spec(body: &[u8], kind: JobKind, requester: Requester) -> Resu
             JobAction::Erase => Action::Erase,
             JobAction::Backfill => Action::Backfill,
         },
-        selector: selector(filter),
+        selector: selector(filter, out_of_order),
         per_second: rate_per_second.unwrap_or(DEFAULT_RATE),
         by: requester.by,
         reason: reason.map(Arc::from).or(requester.reason),
         started_at: requester.requested_at,
     };
     spec.check().map_err(|error| Problem::fields(vec![error]))?;
-    Ok((spec, dry_run == Some(true)))
+    Ok(JobRequest { spec, out_of_order, is_dry: dry_run == Some(true) })
 }
 
-fn selector(filter: JobFilter) -> Selector {
+fn selector(filter: JobFilter, out_of_order: Option<OutOfOrder>) -> Selector {
     Selector {
         target: filter.service,
         sender: filter.sender,
@@ -73,6 +80,7 @@ fn selector(filter: JobFilter) -> Selector {
         correlation_id: filter.correlation_id.map(Arc::from),
         with_copies: false,
         subscriber: None,
+        skips_out_of_order: out_of_order == Some(OutOfOrder::Skip),
     }
 }
 
@@ -84,10 +92,16 @@ fn read(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Option<JobInput> {
         reader.invalid("filter", "is required: say which messages");
     }
 
+    let out_of_order =
+        reader.choice("out_of_order", &[OutOfOrder::Send, OutOfOrder::Skip], OutOfOrder::as_str);
+    if out_of_order.is_some() && action.is_some_and(|action| action != JobAction::Replay) {
+        reader.invalid("out_of_order", "works only with the action replay");
+    }
+
     let rate_per_second = reader.number("rate_per_second", 1, MAX_PER_SECOND);
     let reason = reader.string("reason");
     let dry_run = reader.typed("dry_run", "true or false");
-    Some(JobInput { action: action?, filter: filter?, rate_per_second, reason, dry_run })
+    Some(JobInput { action: action?, filter: filter?, out_of_order, rate_per_second, reason, dry_run })
 }
 
 fn action(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Option<JobAction> {
@@ -186,7 +200,7 @@ mod tests {
             ),
         ] {
             let requester = Requester { by: "ann".into(), reason: None, requested_at: Timestamp::EPOCH };
-            let problem = job_spec(body.as_bytes(), kind, requester).unwrap_err();
+            let problem = job_request(body.as_bytes(), kind, requester).unwrap_err();
             assert!(problem.reason().contains(valid), "{}", problem.reason());
         }
     }

@@ -21,9 +21,9 @@ const MAX_COUNTED: usize = 10_000;
 /// Maximum number of messages shown.
 const MAX_SAMPLES: usize = 10;
 /// Maximum number of messages in one read of the store.
-const PAGE_SIZE: u32 = 500;
+pub(crate) const PAGE_SIZE: u32 = 500;
 /// How long to count. Rare matches among very many messages take longer.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const COUNT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// What a job would take now.
 pub(crate) struct Matches {
@@ -33,11 +33,13 @@ pub(crate) struct Matches {
     pub(crate) excluded: Vec<JobExclusion>,
     newest: Vec<Record>,
     sagas: u64,
+    out_of_order: u64,
 }
 
 pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Result<Response, Problem> {
     let state = hub.view.current();
-    let Matches { count, more, excluded, mut newest, sagas } = find_matches(hub, &state, spec).await?;
+    let Matches { count, more, excluded, mut newest, sagas, out_of_order } =
+        find_matches(hub, &state, spec).await?;
 
     // For the target's reasons.
     if spec.action.is_for_dead_letters() {
@@ -54,6 +56,7 @@ pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Resul
         more,
         newest,
         sagas: (spec.action == Action::Erase).then_some(sagas),
+        out_of_order: (spec.action == Action::Replay).then_some(out_of_order),
         excluded,
         cutoff: spec.selector.before.map_or(now, |before| before.min(now)),
         history_since: after.and_then(|after| exceeded_history(hub, after)),
@@ -67,6 +70,7 @@ pub(crate) async fn find_matches(hub: &Hub, state: &State, spec: &JobSpec) -> Re
     let mut excluded = BTreeMap::<Exclusion, JobExclusion>::new();
     let mut seen = HashSet::new();
     let mut saga_count = 0;
+    let mut out_of_order = 0;
 
     let mut newest = Vec::<Record>::new();
     let mut cursor = Some(JobCursor::default());
@@ -94,7 +98,10 @@ pub(crate) async fn find_matches(hub: &Hub, state: &State, spec: &JobSpec) -> Re
         saga_count += found.sagas.len() as u64;
 
         // A message that changes its state meanwhile is read twice.
-        newest.extend(found.records.into_iter().filter(|record| matched.insert(record.message.id)));
+        for record in found.records.into_iter().filter(|record| matched.insert(record.message.id)) {
+            out_of_order += u64::from(record.replays_out_of_order());
+            newest.push(record);
+        }
         newest.sort_unstable_by_key(|record| std::cmp::Reverse(record.message.id));
         newest.truncate(MAX_SAMPLES);
         cursor = found.next;
@@ -106,6 +113,7 @@ pub(crate) async fn find_matches(hub: &Hub, state: &State, spec: &JobSpec) -> Re
         excluded: excluded.into_values().collect(),
         newest,
         sagas: saga_count,
+        out_of_order: out_of_order.min(MAX_COUNTED as u64),
     })
 }
 

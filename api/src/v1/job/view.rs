@@ -46,6 +46,9 @@ pub struct JobPreview<'a> {
     /// How many sagas an erasure takes besides, each with all its messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sagas: Option<u64>,
+    /// For a replay: how many of the matches would arrive after newer messages of their ordering key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub out_of_order: Option<u64>,
     /// Whether there may be more than were counted.
     pub more: bool,
     /// The newest of them, at most ten.
@@ -66,8 +69,8 @@ pub struct JobPreview<'a> {
 /// Messages that a job leaves alone for one reason.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct JobExclusion {
-    /// `unreleased`, `expired`, `saga`, `ordered`, `resent`, `topic_copy`, `erased`, `open`, `dead_letter`,
-    /// `open_saga` or `damaged`.
+    /// `unreleased`, `expired`, `saga`, `ordered`, `out_of_order`, `resent`, `topic_copy`, `erased`, `open`,
+    /// `dead_letter`, `open_saga` or `damaged`.
     #[schema(value_type = String, example = "unreleased")]
     pub reason: &'static str,
     /// The reason as readable text.

@@ -55,7 +55,7 @@ pub(super) async fn replay(world: &World) -> anyhow::Result<()> {
 
     for letter in letters.iter().filter(|letter| letter["saga"].is_null()) {
         let id = letter["id"].as_str().context("an id")?;
-        if change(&world.api, &format!("/dead-letters/{id}/replay"), None).await? {
+        if change(&world.api, &format!("/dead-letters/{id}/replay?out_of_order=send"), None).await? {
             world.record(Event::Did(MaintenanceTask::Replay));
         }
     }

@@ -27,6 +27,7 @@ enum ActionV1 {
     ReplayByCause(CauseV1),
     DiscardByCause(CauseV1),
     ForTenant { tenant: Arc<str>, action: Box<Self> },
+    SkippingOutOfOrder(Box<Self>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -172,6 +173,8 @@ impl From<JobSpec> for JobSpecV1 {
             Some(tenant) => ActionV1::ForTenant { tenant, action: Box::new(action) },
             None => action,
         };
+        let action =
+            if selector.skips_out_of_order { ActionV1::SkippingOutOfOrder(Box::new(action)) } else { action };
         Self { action, selector: selector.into(), per_second, by, reason, started_at }
     }
 }
@@ -213,6 +216,10 @@ impl ActionV1 {
                 selector.tenant = Some(tenant);
                 action.unpack(selector)
             }
+            Self::SkippingOutOfOrder(action) => {
+                selector.skips_out_of_order = true;
+                action.unpack(selector)
+            }
         }
     }
 }
@@ -237,6 +244,7 @@ impl From<Selector> for SelectorV1 {
             error: _,
             target_reason: _,
             tenant: _,
+            skips_out_of_order: _,
         } = selector;
         let status = status.map(|status| status.as_str().into());
         Self { target, sender, message_type, status, reason, error_contains, http_status, after, before, ids }

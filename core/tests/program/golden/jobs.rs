@@ -105,6 +105,13 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
                 ..plain(Action::Replay)
             }),
         ),
+        (
+            "job_begin_replay_in_order",
+            begin(JobSpec {
+                selector: Selector { skips_out_of_order: true, tenant: Some("a".into()), ..cause.clone() },
+                ..plain(Action::Replay)
+            }),
+        ),
         ("job_begin_replay_by_cause", begin(JobSpec { selector: cause.clone(), ..plain(Action::Replay) })),
         ("job_begin_discard_by_cause", begin(JobSpec { selector: cause, ..plain(Action::Discard) })),
         ("job_turn", JobCommand::Progress(Box::new(progress()))),
