@@ -15,11 +15,12 @@ fn lines_that_the_released_program_has_sent_are_not_sent_again() -> anyhow::Resu
     scenario::run_concurrently("upgrade-files", async |dir| {
         let cluster = Cluster::start(dir, 1, &[]).await?;
         let _receiver = receiver(&cluster, Duration::ZERO).await?;
-        let send = async |program: PathBuf, rows: &str| {
+        let send = async |program: PathBuf, options: &[&str], rows: &str| {
             std::fs::write(dir.path().join("rows"), rows)?;
             let output = Command::new(program)
                 .args(["messages", "send", "--target", TARGETS[0], "--type", "t"])
                 .args(["--file", "rows", "--output", "json"])
+                .args(options)
                 .env_clear()
                 .env("MESSAGE_HUB_URL", &cluster.urls()?[0])
                 .env("MESSAGE_HUB_TOKEN", cluster.client.token())
@@ -33,8 +34,8 @@ fn lines_that_the_released_program_has_sent_are_not_sent_again() -> anyhow::Resu
         for (old, new) in
             [("{\"content\": 1}\n{\"content\": 1}\n", "{\"content\": 1}\n"), ("content.a\nx\ny\n", "z\n")]
         {
-            send(program::released()?, old).await?;
-            let report = send(program::message_hub()?, &[old, new].concat()).await?;
+            send(program::released()?, &[], old).await?;
+            let report = send(program::message_hub()?, &["--resume"], &[old, new].concat()).await?;
             ensure!(report["sent_before"] == 2 && report["sent"] == 1, "{old}: {report}");
         }
         Ok(())
