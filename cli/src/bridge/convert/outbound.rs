@@ -78,9 +78,11 @@ pub(in crate::bridge) fn to_amqp(
     let body = body::encode(rendered.as_deref().unwrap_or(&message.content), &content_type)?;
 
     let id = message.id.to_string();
+    // Consumers drop repeats by the AMQP id, and a restored saga sends its end message under a new id.
+    let amqp_id = message.idempotency_key.map_or_else(|| id.clone(), |key| key.to_string());
     let via = [headers.get(loops::VIA).copied(), message.topic.as_deref(), Some(&message.target_service)];
     let via = via.into_iter().flatten().collect::<Vec<_>>().join(",");
-    let echo = route.shared.then(|| loops::echo_mark(&id, &body));
+    let echo = route.shared.then(|| loops::echo_mark(&amqp_id, &body));
     for (name, value) in [
         (loops::VIA, Some(via.as_str())),
         (loops::ECHO, echo.as_deref()),
@@ -103,7 +105,7 @@ pub(in crate::bridge) fn to_amqp(
     let expiration = reply.map(|reply| reply.timeout().as_millis().to_string());
     let amqp = AmqpMessage {
         routing_key: route.routing_key.as_ref().map_or(&message.message_type, ShortText::as_str),
-        id: Some(&id),
+        id: Some(&amqp_id),
         message_type: Some(&message.message_type),
         correlation_id: if reply.is_some() { Some(&id) } else { headers.remove("correlation_id") },
         reply_to: reply.map(|_| DIRECT_REPLY_TO),
@@ -159,6 +161,22 @@ mod tests {
             &serde_json::from_str(&message.to_string()).unwrap(),
             &serde_json::from_value(route).unwrap(),
         )
+    }
+
+    #[test]
+    fn the_end_message_of_a_saga_is_published_under_its_idempotency_key() {
+        let key = "7b0f4c1e-52a1-8d3b-9f52-0c9f102b1f6f";
+        let message = json!({
+            "id": "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10", "idempotency_key": key, "sender_service": "shop",
+            "target_service": "legacy", "message_type": "ended", "content": 1, "metadata": {}, "attempt": 1,
+            "created_at": "2027-01-31T12:00:00Z", "lease_until": "2027-01-31T12:00:30Z",
+        });
+        let route = serde_json::from_value(json!({"service": "legacy", "exchange": "e"})).unwrap();
+
+        let published = to_amqp(&serde_json::from_str(&message.to_string()).unwrap(), None, &route).unwrap();
+
+        let published = format!("{published:?}");
+        assert!(published.contains(key) && !published.contains("019ab0c4"), "{published}");
     }
 
     #[test]
