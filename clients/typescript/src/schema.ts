@@ -380,7 +380,7 @@ export interface components {
      *     }
      */
     BatchInput: {
-      /** @description One for each message, in the same order. */
+      /** @description One for each message, in the same order. With them, the answer is 200 even if messages are refused, unless the batch is atomic. */
       contexts?: components["schemas"]["MessageContext"][] | null;
       /** @description The messages; by default at most 1,000 and 16 MiB. */
       messages: components["schemas"]["MessageInput"][];
@@ -1163,6 +1163,11 @@ export interface components {
        * @description Its id, the same on every attempt.
        */
       id: string;
+      /**
+       * Format: uuid
+       * @description Only for the step of a saga, and its end message: drop repeats by this instead of the id. It stays the same when the saga sends the message again under a new id.
+       */
+      idempotency_key?: string | null;
       /** @description Its type. */
       message_type: string;
       /** @description Unchanged, as sent; `{}` if there was none. */
@@ -1481,7 +1486,7 @@ export interface components {
       /** @description What is wrong, in one sentence. */
       explanation: string;
       /**
-       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `snoozed`, `undecided`, `unknown_transactions`, `upgrade_unfinished`, `other_team` (only for a manager), or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `tenant_paused` or `tenant_limit`.
+       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`, `dead_letters`, `dead_letter_limit`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `snoozed`, `undecided`, `unknown_transactions`, `other_team` (only for a manager), or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `tenant_paused` or `tenant_limit`.
        * @example circuit_breaker
        */
       kind: string;
@@ -1859,7 +1864,7 @@ export interface components {
       /** @description The first ten that were found. */
       ids?: string[];
       /**
-       * @description `unreleased`, `expired`, `saga`, `ordered`, `resent`, `topic_copy`, `erased`, `open`, `dead_letter`, `open_saga` or `damaged`.
+       * @description `unreleased`, `expired`, `saga`, `ordered`, `out_of_order`, `resent`, `topic_copy`, `erased`, `open`, `dead_letter`, `open_saga` or `damaged`.
        * @example unreleased
        */
       reason: string;
@@ -1933,6 +1938,8 @@ export interface components {
       dry_run?: boolean | null;
       /** @description Which messages. `{}` takes all dead letters. */
       filter: components["schemas"]["JobFilter"];
+      /** @description Only to replay: whether to `send` or `skip` the dead letters that have an ordering key and are not strict. They would arrive after newer messages. Required if there are any. */
+      out_of_order?: components["schemas"]["OutOfOrder"] | null;
       /**
        * Format: int32
        * @description Maximum rate; default 100.
@@ -1969,6 +1976,11 @@ export interface components {
       more: boolean;
       /** @description The newest of them, at most ten. */
       newest: components["schemas"]["MessageView"][];
+      /**
+       * Format: int64
+       * @description For a replay: how many of the matches would arrive after newer messages of their ordering key.
+       */
+      out_of_order?: number | null;
       /**
        * Format: int64
        * @description How many sagas an erasure takes besides, each with all its messages.
@@ -2088,7 +2100,7 @@ export interface components {
       saga_cause?: (string | null) & (components["schemas"]["SagaCause"] | unknown);
       /** @description `delivered` after an ack, `retrying` or `dead_letter` after a nack, `delivering` after an extension. */
       status: string & (components["schemas"]["MessageStatus"] | unknown);
-      /** @description After an ack: what its sender will not get, such as a reply that is too long for a saga. */
+      /** @description After an ack: what its sender will not get, such as a reply for which its saga has no room. */
       warnings?: string[];
     };
     /** @description The limit that keeps due messages of a service waiting. */
@@ -2123,6 +2135,11 @@ export interface components {
       traceparent?: string | null;
       /** @description The state of that trace. */
       tracestate?: string | null;
+      /**
+       * Format: date-time
+       * @description When the sender wrote a message that it has held since, as in an outbox. `delay_seconds` and `ttl_seconds` count from then. A time in the future means now, and a repeat may have another.
+       */
+      written_at?: string | null;
     };
     /** @description How many messages there are, from counters that may lag slightly. */
     MessageCounts: {
@@ -2510,6 +2527,11 @@ export interface components {
      */
     OpenSagaStatus: "running" | "compensating" | "stuck";
     /**
+     * @description What a replay does with a dead letter that would arrive after newer messages of its ordering key.
+     * @enum {string}
+     */
+    OutOfOrder: "send" | "skip";
+    /**
      * @description What the relays of a service report about its outbox table.
      * @enum {string}
      */
@@ -2741,6 +2763,8 @@ export interface components {
        * @example HUB-1003
        */
       code: string;
+      /** @description For a late signal: the service that gets the compensation of the step. Absent if nobody does, or if the token cannot send as that service. */
+      compensated_by?: string | null;
       /** @description What to do about it, the same for every occurrence of the code. The results of a batch leave it out. */
       cure?: string | null;
       /** @description What happened this time. */
@@ -2759,7 +2783,7 @@ export interface components {
       outcome?: (string | null) & (components["schemas"]["RequestOutcome"] | unknown);
       /** @description False: the transaction should have been prepared or committed, but was rolled back. */
       prepared?: boolean | null;
-      /** @description The result for each message of an atomic batch. */
+      /** @description The result for each message of a batch. */
       results?: Record<string, unknown>[] | null;
       /**
        * Format: int64
@@ -2768,6 +2792,8 @@ export interface components {
       retry_after_ms?: number | null;
       /** @description Whether the saga that holds the key compensates, or may be about to. The key is then soon free. */
       saga_compensating?: boolean;
+      /** @description Whether the saga that holds the key has the same steps and contents as the request. */
+      saga_equal?: boolean;
       /**
        * Format: uuid
        * @description The saga that holds the key, or that has refused the signal.
@@ -2866,6 +2892,11 @@ export interface components {
        */
       id: string;
       /**
+       * Format: uuid
+       * @description Only for the step of a saga, and its end message: drop repeats by this instead of the id. It stays the same when the saga sends the message again under a new id.
+       */
+      idempotency_key?: string | null;
+      /**
        * Format: date-time
        * @description Without an ack by then, the message is due again.
        */
@@ -2887,6 +2918,11 @@ export interface components {
       schedule?: components["schemas"]["ScheduleOrigin"] | null;
       /** @description The service that sent it. */
       sender_service: string;
+      /**
+       * Format: int32
+       * @description How often it was snoozed, if it was. Only a snooze changes it.
+       */
+      snoozes?: number | null;
       /** @description Your service. */
       target_service: string;
       /** @description On whose behalf it is sent. */
@@ -3009,6 +3045,11 @@ export interface components {
       stopped: boolean;
       /** @description The same for all relays of a table; 1 to 100 bytes. Left out until the relay has read the table. */
       table_id?: string | null;
+      /**
+       * Format: int32
+       * @description Those of the refused rows that get no retry.
+       */
+      unretried_rows?: number;
     };
     /** @description The response to a report. */
     RelayReportView: {
@@ -3213,6 +3254,8 @@ export interface components {
     SagaCause: "rejected" | "failed" | "timeout" | "aborted";
     /** @description What a participant learns about a saga. */
     SagaContext: {
+      /** @description The steps whose reply the saga does not have, although there may have been one. Absent if empty. */
+      dropped_replies?: string[];
       /**
        * Format: uuid
        * @description The saga.
@@ -3220,7 +3263,7 @@ export interface components {
       id: string;
       /** @description Whether to do the step, or to undo it. */
       phase: string & (components["schemas"]["SagaPhase"] | unknown);
-      /** @description The replies to the actions that are done, by step. Null stands for one that is empty or longer than 4 KiB. */
+      /** @description The replies to the actions that are done, by step. Null stands for one that is empty, or is named in `dropped_replies`. */
       replies: {
         [key: string]: unknown;
       };
@@ -3228,7 +3271,7 @@ export interface components {
       signals?: {
         [key: string]: unknown;
       } | null;
-      /** @description The name of the step. Recognise a repeat by saga and step: an operator's retry has a new message id. */
+      /** @description The name of the step. */
       step: string;
       /** @description Whether this step waits for a signal. Its compensation must then keep a late signal from taking effect. */
       waits?: boolean;
@@ -3239,6 +3282,8 @@ export interface components {
       cause: (string | null) & (components["schemas"]["SagaCause"] | unknown);
       /** @description `on_end.context`, or null. */
       context: unknown;
+      /** @description The steps whose reply the saga does not have, although there may have been one. Their entry in `replies` is null. Absent if empty. */
+      dropped_replies?: string[];
       /** @description The step whose action did not succeed, or that lacks its signal; null if there is none. */
       failed_step: string | null;
       /** @description The response or the signal's reason that has rejected that step, or null. */
@@ -3487,6 +3532,16 @@ export interface components {
       step?: string | null;
     };
     /**
+     * @description What an operator has checked before a retry.
+     * @example {
+     *       "nothing_undone": true
+     *     }
+     */
+    SagaRetryInput: {
+      /** @description Confirms that no participant has compensated a step. Required if a restore has stopped a saga that has a compensation, before or at its pivot. */
+      nothing_undone?: boolean;
+    };
+    /**
      * @description A signal for the newest saga with a key.
      * @example {
      *       "key": "order-7",
@@ -3557,7 +3612,7 @@ export interface components {
       compensation?: components["schemas"]["SagaMessageInput"] | null;
       /** @description Its name, unique within the saga. */
       name: string;
-      /** @description The step cannot be undone: once it is done, the saga only goes forward. At most one step is the pivot. */
+      /** @description The step cannot be undone: once it is done, the saga only goes forward. At most one step is the pivot. If a saga has a compensation and names no pivot, a single action after its last compensation or wait is the pivot, unless it says `false`. Of several such actions, one must say `true`, or all `false`. */
       pivot?: boolean | null;
       /** @description The participant: a registered service. Required with `action`, and not allowed without it. */
       target_service?: string | null;
@@ -3589,9 +3644,9 @@ export interface components {
       messages: components["schemas"]["SagaMessageView"][];
       /** @description Its name. */
       name: string;
-      /** @description Whether it is the pivot. */
+      /** @description Whether it is the pivot, as named at the start or inferred then. */
       pivot: boolean;
-      /** @description The response that has accepted or rejected its action. Null if there is none, or it is empty, longer than 4 KiB, or hidden. */
+      /** @description The response that has accepted or rejected its action. Null if there is none, or it is empty, not kept, or hidden. */
       reply: unknown;
       signal?: components["schemas"]["SagaSignalView"] | null;
       /** @description Its state. */
@@ -4219,6 +4274,11 @@ export interface components {
       /** @description The newest of them, at most ten. */
       newest?: components["schemas"]["MessageView"][];
       /**
+       * Format: int64
+       * @description For a replay: how many of the matches would arrive after newer messages of their ordering key.
+       */
+      out_of_order?: number | null;
+      /**
        * Format: int32
        * @description Maximum rate.
        */
@@ -4668,7 +4728,7 @@ export interface components {
      *     }
      */
     TransactionsInput: {
-      /** @description Appended to the instance's URL; `/prepare`, `/commit`, `/abort` and `/status` follow it. Default `/transactions`. */
+      /** @description Appended to the instance's URL; `/prepare`, `/commit`, `/abort` and `/status` follow it. Default `/transactions`. Only a service that sets it can vote yes without a `state` in its response. */
       path?: string | null;
     };
     /** @description How a service takes part in transactions. */
@@ -4707,12 +4767,12 @@ export interface components {
       keeps_dead_letters?: boolean;
       /**
        * @description The oldest version that a node may run once the upgrade is finished; the same if there is nothing to finish.
-       * @example 0.6.0
+       * @example 0.7.0
        */
       next_oldest_version: string;
       /**
        * @description The oldest version that a node may run. It can read everything that is written.
-       * @example 0.5.0
+       * @example 0.6.0
        */
       oldest_version: string;
       /** @description Nodes that run a version older than `next_oldest_version`. The upgrade can be finished when there are none. */

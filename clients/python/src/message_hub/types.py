@@ -552,6 +552,7 @@ class MessageContext(TypedDict):
     idempotency_key: NotRequired[str | None]
     traceparent: NotRequired[str | None]
     tracestate: NotRequired[str | None]
+    written_at: NotRequired[str | None]
 
 
 class MessageCounts(TypedDict):
@@ -654,6 +655,9 @@ NodeRole: TypeAlias = Literal['voter', 'learner']
 
 
 OpenSagaStatus: TypeAlias = Literal['running', 'compensating', 'stuck']
+
+
+OutOfOrder: TypeAlias = Literal['send', 'skip']
 
 
 OutboxStatus: TypeAlias = Literal[
@@ -770,6 +774,7 @@ class RelayReportInput(TypedDict):
     service: NotRequired[str | None]
     stopped: bool
     table_id: NotRequired[str | None]
+    unretried_rows: NotRequired[int]
 
 
 class RelayReportView(TypedDict):
@@ -988,6 +993,14 @@ class SagaResolveInput(TypedDict):
     note: str
     outcome: SagaResolution
     step: NotRequired[str | None]
+
+
+class SagaRetryInput(TypedDict):
+    """
+    What an operator has checked before a retry.
+    """
+
+    nothing_undone: NotRequired[bool]
 
 
 class SagaSignalByKeyInput(TypedDict):
@@ -1960,6 +1973,7 @@ class JobInput(TypedDict):
     action: JobAction
     dry_run: NotRequired[bool | None]
     filter: JobFilter
+    out_of_order: NotRequired[OutOfOrder | None]
     rate_per_second: NotRequired[int | None]
     reason: NotRequired[str | None]
 
@@ -2095,6 +2109,7 @@ Problem = TypedDict(
     {
         'bound': NotRequired[BacklogBound | str | None],
         'code': str,
+        'compensated_by': NotRequired[str | None],
         'cure': NotRequired[str | None],
         'detail': str,
         'errors': NotRequired[list[FieldProblem]],
@@ -2107,6 +2122,7 @@ Problem = TypedDict(
         'results': NotRequired[list[dict[str, Any]] | None],
         'retry_after_ms': NotRequired[int | None],
         'saga_compensating': NotRequired[bool],
+        'saga_equal': NotRequired[bool],
         'saga_id': NotRequired[str | None],
         'saga_open': NotRequired[bool | None],
         'saga_status': NotRequired[SagaStatus | str | None],
@@ -2165,6 +2181,7 @@ class SagaContext(TypedDict):
     What a participant learns about a saga.
     """
 
+    dropped_replies: NotRequired[list[str]]
     id: str
     phase: SagaPhase | str
     replies: dict[str, Any]
@@ -2180,6 +2197,7 @@ class SagaEnd(TypedDict):
 
     cause: SagaCause | str | None
     context: Any
+    dropped_replies: NotRequired[list[str]]
     failed_step: str | None
     rejection: Any
     replies: dict[str, Any]
@@ -2628,6 +2646,7 @@ class DeliveredMessage(TypedDict):
     content: Any
     created_at: str
     id: str
+    idempotency_key: NotRequired[str | None]
     message_type: str
     metadata: dict[str, Any]
     ordering_key: NotRequired[str | None]
@@ -2714,6 +2733,7 @@ class ReceivedMessage(TypedDict):
     content: Any
     created_at: str
     id: str
+    idempotency_key: NotRequired[str | None]
     lease_until: str
     message_type: str
     metadata: dict[str, Any]
@@ -2722,6 +2742,7 @@ class ReceivedMessage(TypedDict):
     saga: NotRequired[SagaContext | None]
     schedule: NotRequired[ScheduleOrigin | None]
     sender_service: str
+    snoozes: NotRequired[int | None]
     target_service: str
     tenant: NotRequired[str | None]
     topic: NotRequired[str | None]
@@ -2808,6 +2829,7 @@ class StartJobResult(TypedDict):
     matched: int | None
     more: NotRequired[bool]
     newest: NotRequired[list[MessageView]]
+    out_of_order: NotRequired[int | None]
     rate_per_second: NotRequired[int]
     reason: NotRequired[str | None]
     remaining: NotRequired[int | None]
@@ -2855,6 +2877,7 @@ class JobPreview(TypedDict):
     matched: int
     more: bool
     newest: list[MessageView]
+    out_of_order: NotRequired[int | None]
     sagas: NotRequired[int | None]
 
 
