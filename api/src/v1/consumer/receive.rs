@@ -135,7 +135,8 @@ async fn require_pull(hub: &Hub, name: &ServiceName) -> Result<(), Problem> {
 fn receive_problem(error: StoreError) -> Problem {
     match error {
         StoreError::Unknown(reason) => {
-            let detail = "messages may have been leased: call again, and they return after their lease";
+            let detail =
+                "messages may have been leased: call again, and they return by the end of their lease";
             Problem::new(code::UNKNOWN_OUTCOME, detail).with_cause(reason).outcome_unknown()
         }
         error => error.into(),
