@@ -232,6 +232,7 @@ def test_a_row_for_an_unknown_saga_or_step_stays_refused_and_blocks_nothing(
     assert outbox.column("retry_at") == [None] * 4
     errors = outbox.column("last_error")
     assert ["HUB-1701" in error for error in errors] == [True, True, False, True]
+    assert "undo what it confirms" in errors[1]
     assert "/step" in errors[2]
     assert ignored(relay) == {}
 

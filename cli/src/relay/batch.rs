@@ -348,22 +348,38 @@ mod tests {
         (stored, changes)
     }
 
-    #[test]
-    fn the_rows_of_a_saga_key_go_out_one_at_a_time_and_an_unhandled_one_blocks_none() {
-        let row = |(id, key): (i64, &str)| {
+    /// A batch of aborts that name their sagas in this field.
+    fn aborts(field: &str, names: &[&str]) -> Batch {
+        let row = |(id, name): (i64, &&str)| {
             let context =
                 MessageContext { idempotency_key: Some(id.to_string()), ..MessageContext::default() };
-            let message = json!({"saga_abort": {}, "key": key}).to_string().into();
+            let message = json!({"saga_abort": {}, field: name}).to_string().into();
             let id = RowId { id, key_hex: String::new() };
             ParsedRow::new(
                 Row { id, message, message_end: None, context, attempts: 0 },
                 RowSource::of(DefaultSender::Token),
             )
         };
-        let mut batch = Batch::new((0..).zip(["a", "a", "b", "b"]).map(row).collect());
-        let next = |batch: &Batch| -> Vec<usize> {
-            batch.next_saga_group(9).iter().map(|(index, _)| *index).collect()
-        };
+        Batch::new((0..).zip(names).map(row).collect())
+    }
+
+    fn next(batch: &Batch) -> Vec<usize> {
+        batch.next_saga_group(9).iter().map(|(index, _)| *index).collect()
+    }
+
+    #[test]
+    fn the_rows_of_a_saga_id_go_out_one_at_a_time() {
+        let (one, other) = ("019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10", "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f11");
+        let mut batch = aborts("saga_id", &[one, one, other]);
+
+        assert_eq!(next(&batch), [0, 2]);
+        batch.record_saga(0, SagaOutcome::Accepted);
+        assert_eq!(next(&batch), [1, 2]);
+    }
+
+    #[test]
+    fn the_rows_of_a_saga_key_go_out_one_at_a_time_and_an_unhandled_one_blocks_none() {
+        let mut batch = aborts("key", &["a", "a", "b", "b"]);
 
         assert_eq!(next(&batch), [0, 2]);
         batch.record_saga(0, SagaOutcome::Refused(Box::default()));

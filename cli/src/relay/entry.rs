@@ -152,7 +152,9 @@ fn target_and_key<'a>(field: impl Fn(&str) -> Option<&'a str>) -> (String, Optio
     let key = name("ordering_key").map(|key| format!("{target}/{key}"));
 
     // No target has a colon in its name.
-    let key = key.or_else(|| name("key").filter(|_| target.is_empty()).map(|key| format!("saga:{key}")));
+    let by_id = || Some(format!("saga-id:{}", name("saga_id")?.to_lowercase()));
+    let of_saga = || name("key").map(|key| format!("saga:{key}")).or_else(by_id);
+    let key = key.or_else(|| of_saga().filter(|_| target.is_empty()));
     (target, key)
 }
 

@@ -211,6 +211,10 @@ impl SagaRequest {
             },
             // A conflict that names a message passes with the end of that message's attempt.
             Intent::Abort if is(code::SAGA_CONFLICT) && problem.message_id.is_none() => ignored(LATE_ABORT),
+            Intent::Confirm { .. } if is(code::NO_SAGA) => unhandled(
+                "for the saga of another service, give its id or its `sender_service`, and set retry_at; \
+                 before you delete the row, undo what it confirms, such as a payment",
+            ),
             _ if is(code::NO_SAGA) || problem.errors.iter().any(|field| field.pointer == "/step") => {
                 SagaOutcome::Unhandled { cause: problem.to_string(), cure: CORRECT_OR_DELETE }
             }
