@@ -341,7 +341,7 @@ fn print_restored(restored: &Restored, as_of: &dyn Display, data: &Path) {
     if *stuck_sagas > 0 {
         output::note(&format!(
             "stuck until you have checked the participants: {}; see `message-hub sagas list`. A retry sends finished \
-             actions again, under new message ids",
+             actions again, under new ids but with the same Idempotency-Key",
             hub_devtools::pluralize(*stuck_sagas, "open saga")
         ));
     }

@@ -120,7 +120,7 @@ pub(super) async fn retry(
         if let Some(message) = stuck.filter(|_| !saga.is_abort_pending) {
             if saga.may_have_undone_steps() && !nothing_undone {
                 let detail = "a step may have been compensated in the part that a restore has lost: confirm \
-                              with `nothing_undone` that none was";
+                              with `nothing_undone` (--nothing-undone) that none was";
                 return Err(Problem::new(code::SAGA_RETRY_UNCONFIRMED, detail));
             }
             withdraw(&hub, message).await?;
