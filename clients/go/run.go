@@ -39,7 +39,6 @@ func (r *Receiver) run(ctx context.Context, message rawMessage, held *lease) (ou
 	var handled outcome
 	go func() {
 		defer close(returned)
-		defer keys.hasEnded.Store(true)
 		r.guard(handlerCtx, message, held, &handled)
 	}()
 
@@ -56,6 +55,7 @@ func (r *Receiver) run(ctx context.Context, message rawMessage, held *lease) (ou
 		result = handled
 	}
 
+	keys.hasSucceeded.Store(result.failure == nil)
 	r.inbox.end(message.ID, result)
 	if message.IdempotencyKey != "" {
 		r.inbox.remember(message.IdempotencyKey, result)

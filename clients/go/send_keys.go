@@ -13,8 +13,8 @@ import (
 // sendKeys makes the idempotency keys of what one attempt sends. Its retry derives the same ones, and so
 // doubles nothing.
 type sendKeys struct {
-	message  Envelope
-	hasEnded atomic.Bool // the handler has returned
+	message      Envelope
+	hasSucceeded atomic.Bool
 
 	mu        sync.Mutex
 	counts    map[string]int
@@ -28,10 +28,11 @@ func withSendKeys(ctx context.Context, message Envelope) (context.Context, *send
 	return context.WithValue(ctx, sendKeysKey{}, keys), keys
 }
 
-// sendKeysOf returns nil unless ctx is that of a running handler.
+// sendKeysOf returns nil unless ctx is that of a handler that runs or has failed. The goroutines of a failed
+// one may go on beside its retry.
 func sendKeysOf(ctx context.Context) *sendKeys {
 	keys, _ := ctx.Value(sendKeysKey{}).(*sendKeys)
-	if keys == nil || keys.hasEnded.Load() {
+	if keys == nil || keys.hasSucceeded.Load() {
 		return nil
 	}
 	return keys

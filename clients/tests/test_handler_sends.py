@@ -5,7 +5,7 @@ import uuid
 
 import pytest
 
-from support import ended, http_server, pull_service, push, service, unique_name
+from support import ended, http_server, pull_service, push, service, unique_name, until
 
 WAYS = ["send", "publish", "batch", "saga"]
 PUSH = ["python:asgi", "node:express", "go:push"]
@@ -55,14 +55,18 @@ def each_way(content):
     return sorted((way, content) for way in WAYS)
 
 
+def count_repeats(worker, message_id):
+    logged = [line for line in worker.output().splitlines() if "nothing is sent again" in line]
+    return sum(message_id in line for line in logged)
+
+
 def test_equal_calls_of_one_attempt_are_all_sent_and_its_retry_repeats_only_requests(hub, worker, target):
     calls = each_way(7) * 2
     message = ended(hub, hub.send(worker.name, "script", target.script([*calls, ("request", 7)], "retry")))
 
     assert (message["status"], message["retry_count"]) == ("delivered", 1)
     assert target.received() == sorted([*calls, ("request", 7), ("request", 7)])
-    logged = [line for line in worker.output().splitlines() if "nothing is sent again" in line]
-    assert sum(message["id"] in line for line in logged) == len(calls)
+    assert count_repeats(worker, message["id"]) == len(calls)
 
 
 def test_a_handler_sends_anew_after_a_snooze_and_for_another_message(hub, worker, target):
@@ -84,6 +88,16 @@ def test_other_values_are_sent_but_the_trace_and_the_order_of_fields_do_not_coun
         assert push(worker, "script", script, id=message_id, traceparent=traceparent).status_code == 409
 
     assert target.received() == [(way, content) for way in sorted(WAYS) for content in (first, other)]
+
+
+@only_push
+def test_a_task_that_outlasts_its_failed_handler_doubles_nothing(worker, target):
+    message_id = str(uuid.uuid4())
+    for _ in range(2):
+        assert push(worker, "send-after-failure", target.hub.service, id=message_id).status_code == 409
+
+    until(lambda: count_repeats(worker, message_id) == 1)
+    assert target.received() == [("send", 7)]
 
 
 @only_push

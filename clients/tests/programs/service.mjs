@@ -237,6 +237,10 @@ receiver.on("script", async ({ content: { target, calls, ends }, attempt }) => {
   ];
 });
 
+receiver.on("send-after-failure", async ({ content: target }) => {
+  await Promise.all([Promise.reject(new Retry()), setTimeout(200).then(() => hub.send(target, "send", 7))]);
+});
+
 receiver.on("forward", async ({ content: { target, tenant: own } }) => {
   const tenant = own === "NO_TENANT" ? NO_TENANT : own;
   await hub.send(target, "send", 1, { tenant });

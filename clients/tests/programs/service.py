@@ -6,6 +6,7 @@ import os
 import signal
 import socket
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -288,6 +289,12 @@ async def async_script(message):
 
 
 receiver.on("script")(async_script if mode == "pull-async" else script)
+
+
+@receiver.on("send-after-failure")
+def send_after_failure(message):
+    threading.Timer(0.2, copy_context().run, [hub.send, message.content, "send", 7]).start()
+    raise Retry()
 
 
 @receiver.on("forward")

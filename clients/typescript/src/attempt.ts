@@ -45,7 +45,7 @@ export class Attempt {
   readonly #trackedEnds: Promise<void>[] = [];
   #timeoutMs: number | undefined;
   #isSignalUsed = false;
-  #hasEnded = false;
+  #hasSucceeded = false;
 
   constructor(
     envelope: Envelope,
@@ -90,10 +90,12 @@ export class Attempt {
     this.#timeoutMs = timeoutMs;
     const timer = timeoutMs && setTimeout(() => this.#timeOut(), timeoutMs);
     try {
-      return await unlessAborted(
+      const result = await unlessAborted(
         currentAttempt.run(this, () => this.#marker.run(work)),
         this.#abandoned.signal,
       );
+      this.#hasSucceeded = true;
+      return result;
     } catch (error) {
       if (!this.signal.aborted) throw error;
 
@@ -103,14 +105,13 @@ export class Attempt {
     } finally {
       clearTimeout(timer);
       this.#timeoutMs = undefined;
-      this.#hasEnded = true;
       if (runningById.get(id) === this) runningById.delete(id);
     }
   }
 
-  /** Not for what a handler leaves behind. But after an abort, its code may go on beside its retry. */
+  /** Not for what a handler leaves behind. But after a failure, its code may go on beside its retry. */
   get derivesKeys(): boolean {
-    return !this.#hasEnded || this.signal.aborted;
+    return !this.#hasSucceeded;
   }
 
   /** Runs a handler inside `once`. Its transaction ends when the signal aborts, but its code goes on. */

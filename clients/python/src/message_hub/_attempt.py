@@ -48,6 +48,7 @@ class Attempt:
         self._timeout = timeout
         self._started_at = time.monotonic()
         self._has_ended = False
+        self.has_succeeded = False
         self._aborted: Future[AbortedError] = Future()
         self._aborted.set_running_or_notify_cancel()
         # Whether the handler runs as a task, which an abort cancels.
@@ -71,8 +72,8 @@ class Attempt:
 
     @property
     def derives_keys(self) -> bool:
-        """Not for what a handler leaves behind. But after an abort, its threads may run beside its retry."""
-        return (not self._has_ended or self._aborted.done()) and not self.send_keys.is_forked
+        """Not for what a handler leaves behind. But after a failure, its tasks may run beside its retry."""
+        return (not self.has_succeeded or self._aborted.done()) and not self.send_keys.is_forked
 
     @property
     def is_overdue(self) -> bool:

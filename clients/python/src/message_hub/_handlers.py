@@ -213,6 +213,7 @@ class Handlers:
         return reply.decode() if isinstance(reply, bytes) else reply
 
     def _record(self, message: Message, attempt: Attempt, reply: str) -> None:
+        attempt.has_succeeded = True
         try:
             self._inbox.set(message.id, reply)
             if message.idempotency_key and not attempt.has_step_record:

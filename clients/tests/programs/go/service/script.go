@@ -44,6 +44,15 @@ func addScripts(receiver *messagehub.Receiver, hub *messagehub.Client) {
 		}
 		return messagehub.RetryAfter(0, "not yet")
 	})
+
+	messagehub.Handle(receiver, "send-after-failure", func(ctx context.Context, message messagehub.Message[string]) error {
+		time.AfterFunc(200*time.Millisecond, func() {
+			if _, err := hub.Send(context.WithoutCancel(ctx), message.Content, "send", 7); err != nil {
+				panic(err)
+			}
+		})
+		return messagehub.RetryAfter(0, "not yet")
+	})
 }
 
 func (c scriptedCall) run(ctx context.Context, hub *messagehub.Client, target string) (err error) {
