@@ -143,7 +143,8 @@ async fn the_values_of_requests_are_those_that_the_program_takes() {
                 continue;
             }
             let name = parameter["name"].as_str().unwrap();
-            let path = if path.ends_with("{id}") && !path.contains("transactions") && !path.contains("jobs") {
+            let names_message = path.ends_with("{id}") || path.ends_with("{id}/replay");
+            let path = if names_message && !path.contains("transactions") && !path.contains("jobs") {
                 path.replace("{id}", "01a32c73-f50e-772a-9309-a0ae352b5666")
             } else {
                 fill_path(&rig, path).await
@@ -227,6 +228,7 @@ async fn services_get_the_calls_that_the_document_describes() {
         "topic": name,
         "tenant": "acme",
         "publication_id": id,
+        "delivery_key": id,
         "saga": {"origin": {"id": id, "step": "pay", "phase": "action"}, "replies": r#"{"reserve":7}"#},
         "schedule": {"name": "nightly", "scheduled_at": "2027-01-01T02:30:00+01:00"},
     });

@@ -58,7 +58,7 @@ async fn sends_to_the_heaviest_service_are_refused_with_the_cure_until_there_is_
     assert_eq!(refused.header("retry-after"), Some("10"));
     let detail = refused.json()["detail"].to_string();
     assert!(
-        detail.contains("dead-letters list --service=stock") && detail.contains("dead_letter_bytes"),
+        detail.contains("dead-letters list --service stock") && detail.contains("dead_letter_bytes"),
         "{detail}"
     );
     harness.call(send("billing")).await.expect(202);
