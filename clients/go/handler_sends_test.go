@@ -37,23 +37,25 @@ func TestACallThatTheHandlerTriesAgainKeepsItsKey(t *testing.T) {
 	}
 }
 
-func TestASendAfterItsHandlerHasReturnedHasARandomKey(t *testing.T) {
-	node := newNode(t, accept)
-	client := newClient(t, Config{}, node)
-	var left context.Context
-	receiver := newReceiver(t, func(ctx context.Context, _ Message[any]) error {
-		left = context.WithoutCancel(ctx)
-		return Retry("not yet")
-	})
+func TestASendAfterItsHandlerHasReturnedIsARepeatOnlyIfTheHandlerHasFailed(t *testing.T) {
+	for result, isRepeat := range map[error]bool{nil: false, Retry("not yet"): true} {
+		node := newNode(t, accept)
+		client := newClient(t, Config{}, node)
 
-	for range 2 {
-		push(t.Context(), receiver, `"message_type": "t", "content": 1, "idempotency_key": "k"`)
-		_, err := client.Send(left, "mail", "t", 1)
-		wantError(t, err, nil)
+		for range 2 {
+			var left context.Context
+			receiver := newReceiver(t, func(ctx context.Context, _ Message[any]) error {
+				left = context.WithoutCancel(ctx)
+				return result
+			})
+			push(t.Context(), receiver, `"message_type": "t", "content": 1, "idempotency_key": "k"`)
+			_, err := client.Send(left, "mail", "t", 1)
+			wantError(t, err, nil)
+		}
+
+		keys := keysAt(node)
+		wantEqual(t, "the second send is a repeat", keys[1] == keys[0], isRepeat)
 	}
-
-	keys := keysAt(node)
-	wantEqual(t, "the second send is a repeat", keys[1] == keys[0], false)
 }
 
 func TestABatchOfWhichSomeMessagesAreAcceptedDoesNotCountAsNotAccepted(t *testing.T) {
