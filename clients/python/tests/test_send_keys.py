@@ -78,8 +78,20 @@ def test_held_messages_and_transactions_keep_random_keys(hub):
     assert sent(hub) == 4
 
 
-@pytest.mark.parametrize(("is_aborted", "expected"), [(False, 2), (True, 1)])
-def test_a_thread_that_outlasts_its_handler_has_random_keys_unless_aborted(hub, is_aborted, expected):
+def test_a_thread_that_outlasts_a_successful_handler_has_random_keys(hub):
+    contexts = []
+    for _ in range(2):
+        receiver = Receiver()
+        receiver.on("t")(lambda _: contexts.append(contextvars.copy_context()))
+        deliver(receiver, "t", None, id="m1")
+
+    for context in contexts:
+        context.run(hub.send, "shop", "t", 1)
+    assert sent(hub) == 2
+
+
+@pytest.mark.parametrize("is_aborted", [False, True])
+def test_a_thread_that_outlasts_a_failed_handler_keeps_its_keys(hub, is_aborted):
     contexts = []
 
     def leave_context():
@@ -90,7 +102,7 @@ def test_a_thread_that_outlasts_its_handler_has_random_keys_unless_aborted(hub, 
     fail_after(leave_context, leave_context)
     for context in contexts:
         context.run(hub.send, "shop", "t", 1)
-    assert sent(hub) == expected
+    assert sent(hub) == 1
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")

@@ -79,11 +79,20 @@ test("held messages, transactions and sends with a new key are sent by each atte
   assert.equal(await sent(), 6);
 });
 
-test("code that outlasts its handler has random keys, unless that has timed out", async () => {
-  for (const [handlerTimeoutMs, expected] of [
-    [undefined, 2],
-    [50, 1],
-  ]) {
+test("code that outlasts a successful handler has random keys", async () => {
+  const { send, sent } = await newService();
+  const id = randomUUID();
+  const contexts = [];
+  const newReceiver = () => new Receiver().on("t", () => void contexts.push(AsyncLocalStorage.snapshot()));
+
+  await deliver(newReceiver(), "t", null, { id });
+  await deliver(newReceiver(), "t", null, { id });
+  for (const runInContext of contexts) await runInContext(send);
+  assert.equal(await sent(), 2);
+});
+
+test("code that outlasts a handler that has failed or timed out keeps its keys", async () => {
+  for (const handlerTimeoutMs of [undefined, 50]) {
     const { send, sent } = await newService();
     const contexts = [];
     const leaveContext = () => {
@@ -93,7 +102,7 @@ test("code that outlasts its handler has random keys, unless that has timed out"
 
     await failAfter([leaveContext, leaveContext], { handlerTimeoutMs });
     for (const runInContext of contexts) await runInContext(send);
-    assert.equal(await sent(), expected);
+    assert.equal(await sent(), 1);
   }
 });
 
