@@ -37,7 +37,7 @@ def consume():
 
         @receiver.on(message_type)
         def record(message):
-            os.write(1, f"got {message.message_type} {message.content} {message.id}\n".encode())
+            os.write(1, f"got {message.type} {message.content} {message.id}\n".encode())
 
     Hub("ledger", timeout=120).consume(receiver, lease_seconds=5)
 
