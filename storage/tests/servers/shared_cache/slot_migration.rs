@@ -11,11 +11,12 @@ use uuid::Uuid;
 
 /// Long enough for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Starts a second server in the same container, and waits until it knows the first, which has all keys.
+/// Starts a second server in the same container, and waits until both are up. The first has all keys.
 const START_CLUSTER: &str = "redis-server --port 7002 --requirepass message_hub --protected-mode no --cluster-enabled yes \
      --cluster-config-file second.conf --save '' --daemonize yes >/dev/null; sleep 0.3; \
      redis-cli cluster addslotsrange 0 16383; redis-cli cluster meet $(hostname -i) 7002; \
-     until redis-cli -p 7002 cluster info | grep -q cluster_state:ok; do sleep 0.1; done";
+     until redis-cli -p 7002 cluster info | grep -q cluster_state:ok; do sleep 0.1; done; \
+     until redis-cli cluster info | grep -q cluster_state:ok; do sleep 0.1; done";
 /// Begins to move the keys to the second server.
 const BEGIN_MIGRATION: &str = "redis-cli -p 7002 cluster setslot $slot importing $first; redis-cli cluster setslot $slot migrating $second";
 const FINISH_MIGRATION: &str =
