@@ -66,21 +66,21 @@ fn log_file(data: &Path) -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
-#[test]
-fn a_flipped_byte_is_found() -> anyhow::Result<()> {
-    let flip = |path: &Path| {
-        let file = File::options().read(true).write(true).open(path)?;
-        let middle = file.metadata()?.len() / 2;
-        let mut byte = [0];
-        file.read_exact_at(&mut byte, middle)?;
-        file.write_all_at(&[byte[0] ^ 0x10], middle)?;
-        Ok(())
-    };
-    assert_refuses_then_rejoins("damage-flip", flip)
-}
-
 mod extended {
     use super::*;
+
+    #[test]
+    fn a_flipped_byte_is_found() -> anyhow::Result<()> {
+        let flip = |path: &Path| {
+            let file = File::options().read(true).write(true).open(path)?;
+            let middle = file.metadata()?.len() / 2;
+            let mut byte = [0];
+            file.read_exact_at(&mut byte, middle)?;
+            file.write_all_at(&[byte[0] ^ 0x10], middle)?;
+            Ok(())
+        };
+        assert_refuses_then_rejoins("damage-flip", flip)
+    }
 
     #[test]
     fn a_missing_tail_that_was_synced_is_found() -> anyhow::Result<()> {

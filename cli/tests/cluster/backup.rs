@@ -179,57 +179,65 @@ async fn undelivered(http: &Http, url: &str, ledger: &[String]) -> anyhow::Resul
     Ok(open)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_under_load_is_whole_elsewhere_and_calls_nobody_until_it_is_resumed() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let http = Http::new();
-    let receiver = Receiver::start().await?;
-    let mut nodes = three_nodes(folder.path(), &http).await?;
-    for name in ["target", "later"] {
-        http.register(&nodes[0].url, name, &receiver).await?;
-    }
-    pause(&http, &nodes[0], "pause").await?;
-    let (_, name) = path(folder.path(), "hub.backup");
-    let ledger = save_under_load(&http, &nodes, &name).await?;
+mod extended {
+    use super::*;
 
-    // The old cluster has stopped, and its addresses are watched.
-    let left: Vec<String> = nodes.iter().map(|node| node.raft.clone()).collect();
-    stop_all(&mut nodes).await;
-    let counter = ConnectionCounter::at(&left).await?;
-    let before = receiver.received().len();
-    let (data, to) = path(folder.path(), "restored");
-    run_ok(&["backup", "restore", &name, "--data", &to], &receiver.url).await?;
-    let mut first = TestNode::start(&data, &[]).await?;
-    assert_restore_hold(&http, &first).await?;
-    wait_for_voters(&http, &first.url, 1).await?;
-    let open = undelivered(&http, &first.url, &ledger).await?;
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_backup_under_load_is_whole_elsewhere_and_calls_nobody_until_it_is_resumed()
+    -> anyhow::Result<()> {
+        let folder = tempfile::tempdir()?;
+        let http = Http::new();
+        let receiver = Receiver::start().await?;
+        let mut nodes = three_nodes(folder.path(), &http).await?;
+        for name in ["target", "later"] {
+            http.register(&nodes[0].url, name, &receiver).await?;
+        }
+        pause(&http, &nodes[0], "pause").await?;
+        let (_, name) = path(folder.path(), "hub.backup");
+        let ledger = save_under_load(&http, &nodes, &name).await?;
 
-    // New messages wait, also after a restart and under another leader.
-    let new = http.send(&first.url, "target", 1).await?;
-    first.restart().await?;
-    assert_restore_hold(&http, &first).await?;
-    let mut others = move_leadership(&http, folder.path(), &first).await?;
-    tokio::time::sleep(QUIET_PERIOD).await;
-    assert_eq!(status_of(&http, &first.url, &new).await?, "pending");
-    assert_eq!(receiver.received().len(), before, "a message was delivered before the resume");
+        // The old cluster has stopped, and its addresses are watched.
+        let left: Vec<String> = nodes.iter().map(|node| node.raft.clone()).collect();
+        stop_all(&mut nodes).await;
+        let counter = ConnectionCounter::at(&left).await?;
+        let before = receiver.received().len();
+        let (data, to) = path(folder.path(), "restored");
+        run_ok(&["backup", "restore", &name, "--data", &to], &receiver.url).await?;
+        let mut first = TestNode::start(&data, &[]).await?;
+        assert_restore_hold(&http, &first).await?;
+        wait_for_voters(&http, &first.url, 1).await?;
+        let open = undelivered(&http, &first.url, &ledger).await?;
 
-    run_ok(&["cluster", "resume"], &others[1].url).await?;
-    http.wait_delivered(&first.url, &new).await?;
-    pause(&http, &first, "resume").await?;
-    for id in &open {
-        http.wait_delivered(&first.url, id).await?;
+        // New messages wait, also after a restart and under another leader.
+        let new = http.send(&first.url, "target", 1).await?;
+        first.restart().await?;
+        assert_restore_hold(&http, &first).await?;
+        let mut others = move_leadership(&http, folder.path(), &first).await?;
+        tokio::time::sleep(QUIET_PERIOD).await;
+        assert_eq!(status_of(&http, &first.url, &new).await?, "pending");
+        assert_eq!(receiver.received().len(), before, "a message was delivered before the resume");
+
+        run_ok(&["cluster", "resume"], &others[1].url).await?;
+        http.wait_delivered(&first.url, &new).await?;
+        pause(&http, &first, "resume").await?;
+        for id in &open {
+            http.wait_delivered(&first.url, id).await?;
+        }
+        let seen = receiver.received();
+        let came: BTreeSet<&str> =
+            seen.iter().skip(before).filter_map(|message| message["id"].as_str()).collect();
+        ensure!(
+            open.iter().all(|id| came.contains(id.as_str())),
+            "a message did not arrive under its old id"
+        );
+        let (_, cluster) = http.get(&format!("{}/api/v1/cluster", first.url)).await?;
+        ensure!(cluster["standstill"].is_null() && cluster["generation"] == 2, "{cluster}");
+        assert_eq!(counter.connections.load(Ordering::Acquire), 0, "an old node was called");
+        for node in others.iter_mut().chain([&mut first]) {
+            node.stop().await;
+        }
+        Ok(())
     }
-    let seen = receiver.received();
-    let came: BTreeSet<&str> =
-        seen.iter().skip(before).filter_map(|message| message["id"].as_str()).collect();
-    ensure!(open.iter().all(|id| came.contains(id.as_str())), "a message did not arrive under its old id");
-    let (_, cluster) = http.get(&format!("{}/api/v1/cluster", first.url)).await?;
-    ensure!(cluster["standstill"].is_null() && cluster["generation"] == 2, "{cluster}");
-    assert_eq!(counter.connections.load(Ordering::Acquire), 0, "an old node was called");
-    for node in others.iter_mut().chain([&mut first]) {
-        node.stop().await;
-    }
-    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

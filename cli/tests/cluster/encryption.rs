@@ -81,39 +81,43 @@ async fn wait_for_mode(http: &Http, nodes: &[TestNode], mode: &str) -> anyhow::R
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_running_cluster_takes_up_encryption_and_loses_nothing() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let http = Http::new();
-    let receiver = Receiver::start().await?;
-    let certificates = folder.path().join("certs");
-    let mut nodes = three_nodes(folder.path(), &http).await?;
-    http.register(&nodes[0].url, "target", &receiver).await?;
-    wait_for_mode(&http, &nodes, "off").await?;
+mod extended {
+    use super::*;
 
-    let stop = Arc::new(AtomicBool::new(false));
-    let urls = nodes.iter().map(|node| node.url.clone()).collect();
-    let sending = tokio::task::JoinSet::from_iter([traffic(http.clone(), urls, Arc::clone(&stop))]);
-    for mode in ["allow", "require"] {
-        for (number, node) in nodes.iter_mut().enumerate() {
-            // The name in the certificate has nothing to do with the address of the node.
-            node.set(&tls_settings("raft.tls", mode, &certificates, &format!("node-{number}"))?);
-            node.restart().await?;
-            node.ready(&http).await?;
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_running_cluster_takes_up_encryption_and_loses_nothing() -> anyhow::Result<()> {
+        let folder = tempfile::tempdir()?;
+        let http = Http::new();
+        let receiver = Receiver::start().await?;
+        let certificates = folder.path().join("certs");
+        let mut nodes = three_nodes(folder.path(), &http).await?;
+        http.register(&nodes[0].url, "target", &receiver).await?;
+        wait_for_mode(&http, &nodes, "off").await?;
+
+        let stop = Arc::new(AtomicBool::new(false));
+        let urls = nodes.iter().map(|node| node.url.clone()).collect();
+        let sending = tokio::task::JoinSet::from_iter([traffic(http.clone(), urls, Arc::clone(&stop))]);
+        for mode in ["allow", "require"] {
+            for (number, node) in nodes.iter_mut().enumerate() {
+                // The name in the certificate has nothing to do with the address of the node.
+                node.set(&tls_settings("raft.tls", mode, &certificates, &format!("node-{number}"))?);
+                node.restart().await?;
+                node.ready(&http).await?;
+            }
+            wait_for_mode(&http, &nodes, mode).await?;
         }
-        wait_for_mode(&http, &nodes, mode).await?;
-    }
-    stop.store(true, Ordering::Relaxed);
-    let ids = sending.join_all().await.into_iter().collect::<anyhow::Result<Vec<_>>>()?.concat();
-    ensure!(ids.len() > 20, "only {} messages were accepted", ids.len());
-    for id in &ids {
-        http.wait_delivered(&nodes[0].url, id).await?;
-    }
+        stop.store(true, Ordering::Relaxed);
+        let ids = sending.join_all().await.into_iter().collect::<anyhow::Result<Vec<_>>>()?.concat();
+        ensure!(ids.len() > 20, "only {} messages were accepted", ids.len());
+        for id in &ids {
+            http.wait_delivered(&nodes[0].url, id).await?;
+        }
 
-    assert_untrusted_peers_rejected(folder.path(), &nodes[0].raft).await?;
-    refused_node_advises_no_recovery(folder.path(), &http, &mut nodes[0]).await?;
-    stop_all(&mut nodes).await;
-    Ok(())
+        assert_untrusted_peers_rejected(folder.path(), &nodes[0].raft).await?;
+        refused_node_advises_no_recovery(folder.path(), &http, &mut nodes[0]).await?;
+        stop_all(&mut nodes).await;
+        Ok(())
+    }
 }
 
 /// A member that comes back with a certificate that the others refuse does not take them for gone.

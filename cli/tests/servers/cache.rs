@@ -75,67 +75,71 @@ fn assert_accepted_about(wanted: usize, (found, seconds): (usize, u64), what: &s
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn nodes_share_a_limit_and_divide_it_while_redis_is_away() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let http = Http::new();
-    let receiver = Receiver::start().await?;
-    let server = Server::launch(Kind::Redis).await?;
-    let url = server.url();
-    let burst = BURST.to_string();
-    let settings = [
-        ("redis.url", url.as_str()),
-        // The machine may be busy with other tests.
-        ("redis.timeout", "2s"),
-        ("limits.target_per_second", "1"),
-        ("limits.target_burst", &burst),
-    ];
-    let mut nodes = three_nodes_with(folder.path(), &http, &settings).await?;
-    for target in ["shared", "divided", "emptied", "again"] {
-        http.register(&nodes[0].url, target, &receiver).await?;
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn nodes_share_a_limit_and_divide_it_while_redis_is_away() -> anyhow::Result<()> {
+        let folder = tempfile::tempdir()?;
+        let http = Http::new();
+        let receiver = Receiver::start().await?;
+        let server = Server::launch(Kind::Redis).await?;
+        let url = server.url();
+        let burst = BURST.to_string();
+        let settings = [
+            ("redis.url", url.as_str()),
+            // The machine may be busy with other tests.
+            ("redis.timeout", "2s"),
+            ("limits.target_per_second", "1"),
+            ("limits.target_burst", &burst),
+        ];
+        let mut nodes = three_nodes_with(folder.path(), &http, &settings).await?;
+        for target in ["shared", "divided", "emptied", "again"] {
+            http.register(&nodes[0].url, target, &receiver).await?;
+        }
+        wait_for_cache_status(&http, &nodes, "ok").await?;
+        assert_accepted_about(
+            BURST,
+            count_accepted(&http, &nodes, "shared", 2 * BURST).await?,
+            "three nodes together",
+        )?;
+
+        assert_accepted_about(
+            BURST,
+            count_accepted(&http, &nodes[..1], "emptied", 2 * BURST).await?,
+            "one node alone may have all",
+        )?;
+        server.redis(&["FLUSHALL"]).await?;
+        assert_accepted_about(
+            BURST,
+            count_accepted(&http, &nodes, "emptied", 2 * BURST).await?,
+            "emptied: from the start",
+        )?;
+        wait_for_cache_status(&http, &nodes, "ok").await?;
+
+        server.kill().await?;
+        ensure!(!server.is_ready().await, "it still runs");
+        wait_for_cache_status(&http, &nodes, "degraded").await?;
+        assert_accepted_about(
+            BURST / 3,
+            count_accepted(&http, &nodes[..1], "divided", BURST).await?,
+            "a third for each",
+        )?;
+        assert_accepted_about(
+            BURST / 3,
+            count_accepted(&http, &nodes[1..2], "divided", BURST).await?,
+            "a third for each",
+        )?;
+        server.start().await?;
+        wait_for_cache_status(&http, &nodes, "ok").await?;
+        assert_accepted_about(
+            BURST,
+            count_accepted(&http, &nodes[..2], "again", 2 * BURST).await?,
+            "together again",
+        )?;
+        stop_all(&mut nodes).await;
+        Ok(())
     }
-    wait_for_cache_status(&http, &nodes, "ok").await?;
-    assert_accepted_about(
-        BURST,
-        count_accepted(&http, &nodes, "shared", 2 * BURST).await?,
-        "three nodes together",
-    )?;
-
-    assert_accepted_about(
-        BURST,
-        count_accepted(&http, &nodes[..1], "emptied", 2 * BURST).await?,
-        "one node alone may have all",
-    )?;
-    server.redis(&["FLUSHALL"]).await?;
-    assert_accepted_about(
-        BURST,
-        count_accepted(&http, &nodes, "emptied", 2 * BURST).await?,
-        "emptied: from the start",
-    )?;
-    wait_for_cache_status(&http, &nodes, "ok").await?;
-
-    server.kill().await?;
-    ensure!(!server.is_ready().await, "it still runs");
-    wait_for_cache_status(&http, &nodes, "degraded").await?;
-    assert_accepted_about(
-        BURST / 3,
-        count_accepted(&http, &nodes[..1], "divided", BURST).await?,
-        "a third for each",
-    )?;
-    assert_accepted_about(
-        BURST / 3,
-        count_accepted(&http, &nodes[1..2], "divided", BURST).await?,
-        "a third for each",
-    )?;
-    server.start().await?;
-    wait_for_cache_status(&http, &nodes, "ok").await?;
-    assert_accepted_about(
-        BURST,
-        count_accepted(&http, &nodes[..2], "again", 2 * BURST).await?,
-        "together again",
-    )?;
-    stop_all(&mut nodes).await;
-    Ok(())
 }
 
 /// Redis is emptied, killed, frozen and restarted under load: every message is taken and delivered.

@@ -54,19 +54,23 @@ async fn survives_all_but_a_wipe(kind: Kind) -> anyhow::Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-async fn postgres_survives_all_but_a_wipe() -> anyhow::Result<()> {
-    survives_all_but_a_wipe(Kind::Postgres).await
-}
+mod extended {
+    use super::*;
 
-#[tokio::test]
-async fn rabbitmq_survives_all_but_a_wipe() -> anyhow::Result<()> {
-    survives_all_but_a_wipe(Kind::RabbitMq).await
-}
+    #[tokio::test]
+    async fn postgres_survives_all_but_a_wipe() -> anyhow::Result<()> {
+        survives_all_but_a_wipe(Kind::Postgres).await
+    }
 
-#[tokio::test]
-async fn redis_survives_all_but_a_wipe() -> anyhow::Result<()> {
-    survives_all_but_a_wipe(Kind::Redis).await
+    #[tokio::test]
+    async fn rabbitmq_survives_all_but_a_wipe() -> anyhow::Result<()> {
+        survives_all_but_a_wipe(Kind::RabbitMq).await
+    }
+
+    #[tokio::test]
+    async fn redis_survives_all_but_a_wipe() -> anyhow::Result<()> {
+        survives_all_but_a_wipe(Kind::Redis).await
+    }
 }
 
 #[tokio::test]

@@ -258,8 +258,12 @@ async fn lose_site(dir: &TestDir) -> anyhow::Result<()> {
     .await
 }
 
-#[test]
-fn after_the_loss_of_a_site_its_standby_brings_the_hub_back_and_nobody_is_charged_twice() -> anyhow::Result<()>
-{
-    scenario::run_concurrently("site-loss", async |dir| Box::pin(lose_site(dir)).await)
+mod extended {
+    use super::*;
+
+    #[test]
+    fn after_the_loss_of_a_site_its_standby_brings_the_hub_back_and_nobody_is_charged_twice()
+    -> anyhow::Result<()> {
+        scenario::run_concurrently("site-loss", async |dir| Box::pin(lose_site(dir)).await)
+    }
 }

@@ -15,11 +15,6 @@ use super::view::Breaker;
 /// second apart.
 const MAX_ATTEMPTS: usize = 30;
 
-#[test]
-fn a_breaker_survives_its_leaders() -> anyhow::Result<()> {
-    scenario::run_concurrently("breakers-leaders", async |dir| Box::pin(survives(dir, Store::Embedded)).await)
-}
-
 async fn survives(dir: &TestDir, store: Store) -> anyhow::Result<()> {
     let mut harness = Harness::start(dir, store).await?;
     let mut parked = killed_while_undecided(&mut harness).await?;
@@ -170,6 +165,13 @@ async fn killed_while_half_open(harness: &mut Harness, victim: Victim) -> anyhow
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn a_breaker_survives_its_leaders() -> anyhow::Result<()> {
+        scenario::run_concurrently("breakers-leaders", async |dir| {
+            Box::pin(survives(dir, Store::Embedded)).await
+        })
+    }
 
     #[test]
     fn a_breaker_survives_its_leaders_where_every_node_delivers() -> anyhow::Result<()> {

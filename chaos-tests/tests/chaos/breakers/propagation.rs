@@ -17,13 +17,15 @@ use super::view::Breaker;
 /// Messages that each node accepts before a trip, and again to cause it.
 const MESSAGES_PER_NODE: usize = 12;
 
-#[test]
-fn every_node_knows_soon() -> anyhow::Result<()> {
-    scenario::run_concurrently("breakers-knowing", async |dir| Box::pin(measure(dir, Store::Embedded)).await)
-}
-
 mod extended {
     use super::*;
+
+    #[test]
+    fn every_node_knows_soon() -> anyhow::Result<()> {
+        scenario::run_concurrently("breakers-knowing", async |dir| {
+            Box::pin(measure(dir, Store::Embedded)).await
+        })
+    }
 
     #[test]
     fn every_node_knows_soon_where_every_node_delivers() -> anyhow::Result<()> {

@@ -13,11 +13,6 @@ use super::harness::{Harness, Store, TRANSITION_TIMEOUT};
 const FLOOD: usize = 300;
 const LIMIT: usize = 3;
 
-#[test]
-fn a_failing_or_slow_tenant_delays_only_itself() -> anyhow::Result<()> {
-    scenario::run_concurrently("tenants", async |dir| Box::pin(run(dir, Store::Embedded)).await)
-}
-
 async fn run(dir: &TestDir, store: Store) -> anyhow::Result<()> {
     let mut harness = Harness::start(dir, store).await?;
     a_failing_tenant_is_paused(&harness).await?;
@@ -132,6 +127,11 @@ async fn the_limit_holds_through_a_kill(harness: &mut Harness, store: Store) -> 
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn a_failing_or_slow_tenant_delays_only_itself() -> anyhow::Result<()> {
+        scenario::run_concurrently("tenants", async |dir| Box::pin(run(dir, Store::Embedded)).await)
+    }
 
     #[test]
     fn a_failing_or_slow_tenant_delays_only_itself_with_postgres() -> anyhow::Result<()> {

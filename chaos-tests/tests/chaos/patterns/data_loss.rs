@@ -25,39 +25,44 @@ struct LostWork {
     released: [String; 2],
 }
 
-#[test]
-fn an_asynchronous_failover_is_reported_and_does_no_harm_to_sagas_and_transactions() -> anyhow::Result<()> {
-    scenario::run_concurrently("failover-async", async |dir| {
-        let postgres = Server::launch(Kind::PostgresHa).await?;
-        let mut cluster = Cluster::start_with(dir, 3, &[], &[("DATABASE_URL", postgres.url())]).await?;
-        let api = Api::new(&cluster)?;
-        let lost = work_without_standby(&api, &postgres).await?;
+mod extended {
+    use super::*;
 
-        // One node is left, so nobody can record the loss.
-        cluster.kill(1).await?;
-        cluster.kill(2).await?;
-        postgres.exec(&["ha", "fail-over"]).await?;
-        the_database_is_refused(&Api::at(&cluster, 0)?, &postgres).await?;
+    #[test]
+    fn an_asynchronous_failover_is_reported_and_does_no_harm_to_sagas_and_transactions() -> anyhow::Result<()>
+    {
+        scenario::run_concurrently("failover-async", async |dir| {
+            let postgres = Server::launch(Kind::PostgresHa).await?;
+            let mut cluster = Cluster::start_with(dir, 3, &[], &[("DATABASE_URL", postgres.url())]).await?;
+            let api = Api::new(&cluster)?;
+            let lost = work_without_standby(&api, &postgres).await?;
 
-        restart_and_lose_the_first_leader(&mut cluster).await?;
-        verify_finding(&api, &lost).await?;
-        verify_transactions(&api, &lost).await?;
-        no_delivery_is_denied(&api, &postgres, &lost).await?;
-        verify_sagas(&api, &lost).await?;
+            // One node is left, so nobody can record the loss.
+            cluster.kill(1).await?;
+            cluster.kill(2).await?;
+            postgres.exec(&["ha", "fail-over"]).await?;
+            the_database_is_refused(&Api::at(&cluster, 0)?, &postgres).await?;
 
-        api.call(Method::POST, "/cluster/resume", None).await?.success()?;
-        wait::until("the finding is acknowledged", DELIVERY_TIMEOUT, async || {
-            Ok(finding(&api).await?.is_none().then_some(()))
+            restart_and_lose_the_first_leader(&mut cluster).await?;
+            verify_finding(&api, &lost).await?;
+            verify_transactions(&api, &lost).await?;
+            no_delivery_is_denied(&api, &postgres, &lost).await?;
+            verify_sagas(&api, &lost).await?;
+
+            api.call(Method::POST, "/cluster/resume", None).await?.success()?;
+            wait::until("the finding is acknowledged", DELIVERY_TIMEOUT, async || {
+                Ok(finding(&api).await?.is_none().then_some(()))
+            })
+            .await?;
+
+            an_attempt_lost_after_the_last_marker_is_compensated(&api, &postgres).await?;
+
+            // No marker shows this loss.
+            let unnoticed = begin(&api).await?;
+            postgres.sql("WITH gone AS (DELETE FROM held RETURNING id) DELETE FROM messages WHERE id IN (SELECT id FROM gone)").await?;
+            expect_gone(&commit(&api, &unnoticed).await?)
         })
-        .await?;
-
-        an_attempt_lost_after_the_last_marker_is_compensated(&api, &postgres).await?;
-
-        // No marker shows this loss.
-        let unnoticed = begin(&api).await?;
-        postgres.sql("WITH gone AS (DELETE FROM held RETURNING id) DELETE FROM messages WHERE id IN (SELECT id FROM gone)").await?;
-        expect_gone(&commit(&api, &unnoticed).await?)
-    })
+    }
 }
 
 async fn work_without_standby(api: &Api, postgres: &Server) -> anyhow::Result<LostWork> {

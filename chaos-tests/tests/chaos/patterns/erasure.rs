@@ -159,41 +159,42 @@ async fn wait_until_no_file_has_it(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-#[test]
-fn erased_content_leaves_the_files_and_backups_of_the_built_in_store_despite_a_kill() -> anyhow::Result<()> {
-    scenario::run_concurrently("erasure", async |dir| {
-        let mut cluster = Cluster::start(dir, 3, SETTINGS).await?;
-        erase_a_customer(&cluster).await?;
-
-        let backup = dir.path().join("hub.backup");
-        let saved = tokio::process::Command::new(program::message_hub()?)
-            .args(["backup", "save"])
-            .arg(&backup)
-            .env("MESSAGE_HUB_URL", cluster.urls()?.remove(0))
-            .env("MESSAGE_HUB_TOKEN", cluster.client.token())
-            .output()
-            .await?;
-        ensure!(saved.status.success(), "{saved:?}");
-        ensure!(files_with(&backup, MARKER)?.is_empty(), "it is in a new backup");
-        ensure!(!files_with(&backup, OTHER)?.is_empty(), "a search finds no text in a backup");
-        ensure!(has_compressed(&std::fs::read(&backup)?, OTHER), "a search finds no compressed text");
-
-        let leader = cluster.messages_leader().await?;
-        cluster.kill(leader).await?;
-        cluster.restart(leader).await?;
-        wait_until_no_file_has_it(&cluster).await?;
-
-        cluster.kill_all().await?;
-        cluster.restart_all().await?;
-        let api = Api::new(&cluster)?;
-        let kept = api.get("/messages?correlation_id=customer-2").await?;
-        ensure!(kept["items"].as_array().map(Vec::len) == Some(5), "{kept}");
-        order(&api, "customer-3", OTHER).await.map(drop)
-    })
-}
-
 mod extended {
     use super::*;
+
+    #[test]
+    fn erased_content_leaves_the_files_and_backups_of_the_built_in_store_despite_a_kill() -> anyhow::Result<()>
+    {
+        scenario::run_concurrently("erasure", async |dir| {
+            let mut cluster = Cluster::start(dir, 3, SETTINGS).await?;
+            erase_a_customer(&cluster).await?;
+
+            let backup = dir.path().join("hub.backup");
+            let saved = tokio::process::Command::new(program::message_hub()?)
+                .args(["backup", "save"])
+                .arg(&backup)
+                .env("MESSAGE_HUB_URL", cluster.urls()?.remove(0))
+                .env("MESSAGE_HUB_TOKEN", cluster.client.token())
+                .output()
+                .await?;
+            ensure!(saved.status.success(), "{saved:?}");
+            ensure!(files_with(&backup, MARKER)?.is_empty(), "it is in a new backup");
+            ensure!(!files_with(&backup, OTHER)?.is_empty(), "a search finds no text in a backup");
+            ensure!(has_compressed(&std::fs::read(&backup)?, OTHER), "a search finds no compressed text");
+
+            let leader = cluster.messages_leader().await?;
+            cluster.kill(leader).await?;
+            cluster.restart(leader).await?;
+            wait_until_no_file_has_it(&cluster).await?;
+
+            cluster.kill_all().await?;
+            cluster.restart_all().await?;
+            let api = Api::new(&cluster)?;
+            let kept = api.get("/messages?correlation_id=customer-2").await?;
+            ensure!(kept["items"].as_array().map(Vec::len) == Some(5), "{kept}");
+            order(&api, "customer-3", OTHER).await.map(drop)
+        })
+    }
 
     #[test]
     fn erased_content_is_in_no_row_of_postgres_no_cached_response_and_no_file() -> anyhow::Result<()> {

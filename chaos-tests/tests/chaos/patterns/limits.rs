@@ -18,11 +18,6 @@ const MAX_MEMORY: u64 = 512 << 20;
 const BATCH: usize = 1_000;
 const SUBSCRIBERS: usize = 100;
 
-#[test]
-fn a_long_key_waiting_callers_and_a_wide_fan_out_stop_no_other_service() -> anyhow::Result<()> {
-    scenario::run_concurrently("limits", async |dir| run(dir, &[]).await)
-}
-
 async fn run(dir: &TestDir, environment: &[(&'static str, String)]) -> anyhow::Result<()> {
     let settings = [SETTINGS.as_slice(), &[sizes::current().calm_profile]].concat();
     let cluster = Cluster::start_with(dir, 3, &settings, environment).await?;
@@ -151,6 +146,11 @@ async fn long_key(api: &Api) -> anyhow::Result<()> {
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn a_long_key_waiting_callers_and_a_wide_fan_out_stop_no_other_service() -> anyhow::Result<()> {
+        scenario::run_concurrently("limits", async |dir| run(dir, &[]).await)
+    }
 
     #[test]
     fn a_long_key_waiting_callers_and_a_wide_fan_out_stop_no_other_service_on_postgres() -> anyhow::Result<()>

@@ -145,42 +145,42 @@ async fn a_draining_node_publishes_the_messages_that_it_takes_from_the_store() {
     hub.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_and_a_wiped_broker_lose_nothing() {
-    let database = database().await;
-    let server = Server::launch(Engine::RabbitMq).await.unwrap();
-    let settings = options(&server.url());
-    let hub = Hub::start(1, &database, settings.clone());
-    hub.wait_until_connected().await;
-    let mut ids = hub.accept("target", 200).await;
-    wait_until("all are there", || async { depth(&settings, "target").await == Some(200) }).await;
-
-    server.stop().await.unwrap();
-    wait_until("the connection is gone", || async { hub.metric("connected") == 0 }).await;
-    ids.extend(hub.accept("target", 100).await);
-
-    // A hub that runs would publish the others at once.
-    hub.stop().await;
-    server.start().await.unwrap();
-    wait_until("the broker answers", || async { depth(&settings, "target").await.is_some() }).await;
-    assert_eq!(depth(&settings, "target").await, Some(200), "what was confirmed outlives a restart");
-
-    let mut hub = Hub::start(1, &database, settings.clone());
-    hub.wait_until_connected().await;
-    server.wipe().await.unwrap();
-    hub.wait_until_connected().await;
-    wait_until("the queue is empty", || async { depth(&settings, "target").await.is_some() }).await;
-    wait_until("what the broker has lost is published again", || async {
-        hub.metric("republished_total") > 0
-    })
-    .await;
-    hub.deliver(20);
-    hub.assert_delivered_once(&ids).await;
-    hub.stop().await;
-}
-
 mod extended {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_restarted_and_a_wiped_broker_lose_nothing() {
+        let database = database().await;
+        let server = Server::launch(Engine::RabbitMq).await.unwrap();
+        let settings = options(&server.url());
+        let hub = Hub::start(1, &database, settings.clone());
+        hub.wait_until_connected().await;
+        let mut ids = hub.accept("target", 200).await;
+        wait_until("all are there", || async { depth(&settings, "target").await == Some(200) }).await;
+
+        server.stop().await.unwrap();
+        wait_until("the connection is gone", || async { hub.metric("connected") == 0 }).await;
+        ids.extend(hub.accept("target", 100).await);
+
+        // A hub that runs would publish the others at once.
+        hub.stop().await;
+        server.start().await.unwrap();
+        wait_until("the broker answers", || async { depth(&settings, "target").await.is_some() }).await;
+        assert_eq!(depth(&settings, "target").await, Some(200), "what was confirmed outlives a restart");
+
+        let mut hub = Hub::start(1, &database, settings.clone());
+        hub.wait_until_connected().await;
+        server.wipe().await.unwrap();
+        hub.wait_until_connected().await;
+        wait_until("the queue is empty", || async { depth(&settings, "target").await.is_some() }).await;
+        wait_until("what the broker has lost is published again", || async {
+            hub.metric("republished_total") > 0
+        })
+        .await;
+        hub.deliver(20);
+        hub.assert_delivered_once(&ids).await;
+        hub.stop().await;
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_purged_queue_is_filled_again() {
