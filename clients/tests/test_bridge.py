@@ -871,6 +871,7 @@ def wait_for_traffic(bridge):
     until(lambda: all(now >= old + 20 for now, old in zip(bridge.counts("forwarded"), before, strict=True)))
 
 
+@pytest.mark.extended
 def test_kills_of_bridge_hub_and_broker_lose_double_and_reorder_nothing(broker, start, tmp_path):
     with ExitStack() as stack:
         hub = stack.enter_context(node(tmp_path))

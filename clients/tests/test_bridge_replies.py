@@ -309,6 +309,7 @@ def test_a_celery_worker_runs_a_message_with_its_id_and_expiry_and_returns_the_r
             hub.request(other.service, "reports.build", {"month": "never"})
 
 
+@pytest.mark.extended
 def test_kills_of_bridge_hub_and_broker_lose_and_double_no_celery_task(broker, start, queue, tmp_path):
     def send_tasks():
         with Celery(broker=broker.url, broker_transport_options={"confirm_publish": True}) as celery:

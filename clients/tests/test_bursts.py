@@ -28,6 +28,7 @@ def assert_each_stored_once(sink, burst, folder):
     assert sorted(stored) == sorted(sent)
 
 
+@pytest.mark.extended
 def test_a_burst_through_a_leader_that_is_killed_stores_each_message_once(variant, tmp_path):
     with HubServer(nodes=3) as cluster:
         url, pid = message_leader(cluster.client("tester"), cluster.folder / "data")

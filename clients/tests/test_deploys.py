@@ -31,6 +31,7 @@ def shop(request, postgres, tmp_path):
         yield shop
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(900 * ROUNDS)
 def test_deploys_cancel_no_order_and_refund_no_shipped_parcel(shop):
     for stage in [add_types, roll_back, release_wrong_schemas] * ROUNDS:

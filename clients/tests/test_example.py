@@ -5,6 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from threading import Event
 
+import pytest
+
 from message_hub import Hub
 from support import PACKAGES, ROOT, USER_ENV, Process, http, kill, message_leader, until
 
@@ -60,6 +62,7 @@ def assert_only_the_first_larger_bag_is_paid(character):
     assert (wallet(character).json()["gold"], bag(character).json()["free_slots"]) == (gold - 10, 2)
 
 
+@pytest.mark.extended
 def test_the_example_stays_consistent_while_the_leader_is_killed(tmp_path):
     folder = tmp_path / "characters"
     shutil.copytree(

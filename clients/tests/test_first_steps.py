@@ -8,6 +8,8 @@ import pytest
 
 from support import PROJECT, ROOT, USER_ENV, Process
 
+# The pages install packages several times. On a slow machine beside the other tests, they take nine minutes.
+TIMEOUT = 1200
 PRELUDE = """
 trap 'kill -- -$$' ERR
 await() { until "$@"; do sleep 0.1; done; }
@@ -92,7 +94,7 @@ def follow(text, home):
     env |= {"PYTHONUNBUFFERED": "1", "OUTPUT": os.fspath(home / "output")}
     env |= {"XDG_CONFIG_HOME": os.fspath(home / "config")}
     with Process(["bash", "-ec", script], clone, env) as reader:
-        reader.expect("all done", timeout=540)
+        reader.expect("all done", timeout=TIMEOUT)
         assert "Traceback" not in reader.output()
     return (home / "output").read_text()
 
@@ -103,7 +105,11 @@ def page(name, *, without=()):
     return "".join(one for one in sections if one.splitlines()[0].removeprefix("## ") not in without)
 
 
-@pytest.mark.parametrize(("language", "other"), [("Python", "TypeScript"), ("TypeScript", "Python")])
+@pytest.mark.timeout(TIMEOUT + 60)
+@pytest.mark.parametrize(
+    ("language", "other"),
+    [("Python", "TypeScript"), pytest.param("TypeScript", "Python", marks=pytest.mark.extended)],
+)
 def test_the_readme_and_the_guides_build_a_first_application(language, other, tmp_path):
     # The receiver for curl has a fixed port, so only one of the two tests starts it.
     skipped = [other, f"Example in {other}", "Stop everything", *(["curl"] if other == "Python" else [])]

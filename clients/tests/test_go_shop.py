@@ -26,5 +26,6 @@ def test_the_ledgers_stay_equal_through_kills_timeouts_and_late_webhooks(shop):
     test_deploys.test_every_confirmed_payment_is_shipped_or_refunded_through_all_kills(shop)
 
 
+@pytest.mark.extended
 def test_the_ledgers_stay_equal_through_deploys_and_a_kill_inside_a_transaction(shop):
     test_deploys.test_deploys_cancel_no_order_and_refund_no_shipped_parcel(shop)

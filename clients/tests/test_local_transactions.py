@@ -77,6 +77,7 @@ def test_a_handler_that_has_timed_out_cannot_commit(hub, start, db):
     assert effects(db) == []
 
 
+@pytest.mark.extended
 @on_postgres
 def test_a_consumer_delivers_exactly_what_its_outboxes_have_committed(server, hub, start):
     sender = unique_name()

@@ -5,6 +5,8 @@ import re
 import shutil
 import sys
 
+import pytest
+
 from support import PACKAGES, PROJECT, ROOT, USER_ENV, run
 
 VERSION = re.search(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.M)[1]
@@ -29,6 +31,7 @@ def test_npx_runs_the_program():
     assert run("npx", "message-hub-server", "--version", cwd=PROJECT) == f"message-hub {VERSION}"
 
 
+@pytest.mark.extended
 def test_the_python_sdk_installs_from_a_git_url(server, tmp_path):
     # A repository of its own, because the checkout may have changes that are not committed.
     repository = tmp_path / "repository"

@@ -64,6 +64,7 @@ def test_django_adopts_existing_tables_and_passes_the_test_of_its_page(database_
     assert "Found 1 test" in manage("test")
 
 
+@pytest.mark.extended
 @on_postgres
 def test_fastapi_and_django_exchange_messages_by_push_and_by_pull(hub_server, database_url, tmp_path):
     billing, billing_url = hub_server.client("billing"), f"sqlite:///{tmp_path}/billing.db"
