@@ -29,9 +29,11 @@ class Scene:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Leaves out the long tests, unless they are asked for."""
+    """Leaves out the long tests, unless they are asked for, and runs those with a loaded cluster last."""
     if os.environ.get("HUB_LONG") != "1":
         items[:] = [item for item in items if item.get_closest_marker("long") is None]
+    # Its load lasts until the session ends, and would slow down every test after it.
+    items.sort(key=lambda item: "embedded" in getattr(item, "fixturenames", ()))
 
 
 def scene(stack: ExitStack, factory: pytest.TempPathFactory, name: str, environment: dict[str, str]) -> Scene:
