@@ -19,7 +19,7 @@ def checkout(tmp_path: Path) -> Checkout:
     """Without history, as from a ZIP file."""
     scripts = [f".ci/{name}" for name in ("kind", "program", "released", "run", "setup", "test")]
     checkout = Checkout(tmp_path, "Cargo.toml", ".ci/lib/parts.sh", *scripts)
-    checkout.env["HUB_LONG"] = ""
+    checkout.env |= {"HUB_LONG": "", "CI": "", "CARGO_TARGET_DIR": ""}
     checkout.stand_in(
         "cargo", """if [ "$1" = metadata ]; then echo '{"target_directory":"'$PWD'/target"}'; fi"""
     )
@@ -57,6 +57,17 @@ def test_a_lint_error_ends_the_run_before_anything_is_built(checkout: Checkout) 
     checkout.sh("bash .ci/run", expect=7)
 
     assert checkout.calls("cargo") == []
+
+
+def test_a_ci_machine_keeps_only_the_dependencies_outside_the_checkout(checkout: Checkout) -> None:
+    for script in (".ci/monitoring", ".ci/deploy", ".ci/clients"):
+        checkout.stand_in(script)
+    checkout.stand_in(".ci/lint", 'echo "linting in $CARGO_TARGET_DIR"; exit 7')
+
+    output = checkout.sh("CI=true XDG_CACHE_HOME=/kept bash .ci/run", expect=7)
+
+    assert "linting in /kept/message-hub/target" in output
+    assert checkout.calls("cargo") == ["clean --workspace --locked"]
 
 
 @pytest.mark.parametrize("arguments", ["", "source deploy"])
