@@ -28,14 +28,6 @@ const MESSAGES_PER_STEP: usize = 100;
 const SHARED_FORMATS: &str = "0.6.0";
 
 #[test]
-fn an_upgrade_goes_both_ways_on_postgres() -> anyhow::Result<()> {
-    scenario::run_concurrently("upgrade-postgres", async |dir| {
-        let servers = Backends::find(ServerSet::Postgres).await?;
-        upgrade(dir, Founder::LastRelease, &servers.environment()).await
-    })
-}
-
-#[test]
 fn an_upgrade_raises_the_formats_of_0_5_and_goes_both_ways() -> anyhow::Result<()> {
     scenario::run_concurrently("upgrade-0-3", async |dir| upgrade(dir, Founder::Old("0.3.0"), &[]).await)
 }
@@ -46,6 +38,14 @@ mod extended {
     #[test]
     fn an_upgrade_goes_both_ways_and_loses_nothing() -> anyhow::Result<()> {
         scenario::run_concurrently("upgrade", async |dir| upgrade(dir, Founder::LastRelease, &[]).await)
+    }
+
+    #[test]
+    fn an_upgrade_goes_both_ways_on_postgres() -> anyhow::Result<()> {
+        scenario::run_concurrently("upgrade-postgres", async |dir| {
+            let servers = Backends::find(ServerSet::Postgres).await?;
+            upgrade(dir, Founder::LastRelease, &servers.environment()).await
+        })
     }
 
     #[test]

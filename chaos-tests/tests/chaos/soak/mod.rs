@@ -151,13 +151,13 @@ fn judge(path: &Path) -> anyhow::Result<()> {
 mod exclusive {
     use super::*;
 
-    #[test]
-    fn every_promise_holds_on_the_built_in_store() -> anyhow::Result<()> {
-        soak_on(Store::BuiltIn, Vacuum::Free)
-    }
-
     mod extended {
         use super::*;
+
+        #[test]
+        fn every_promise_holds_on_the_built_in_store() -> anyhow::Result<()> {
+            soak_on(Store::BuiltIn, Vacuum::Free)
+        }
 
         #[test]
         fn every_promise_holds_on_all_three_servers() -> anyhow::Result<()> {
