@@ -42,7 +42,7 @@ pub(super) struct Args {
     /// The cluster's key itself; only from the environment, so that it shows in no list of processes.
     #[arg(long, env = "SECRET_KEY", hide = true, hide_env_values = true)]
     secret_key: Option<SecretString>,
-    /// `aud`, if the cluster asks for one [default: auth.audience in the settings of a node here]
+    /// `aud`, which the token does not need [default: auth.audience in the settings of a node here]
     #[arg(long, value_name = "TEXT")]
     audience: Option<String>,
     /// `iss`, if the cluster asks for one [default: auth.issuer, likewise]

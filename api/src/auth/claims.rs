@@ -8,6 +8,9 @@ use hub_core::id::ServiceName;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::NamedIssuer;
+use super::address::UnverifiedAddress;
+
 /// The longest subject, in characters.
 const MAX_SUBJECT_LEN: usize = 255;
 /// A person's name is cut after this many characters.
@@ -50,12 +53,19 @@ pub struct ClaimNames {
     pub service: String,
     /// Maps values of that claim to services, for callers that it does not name by their service's name.
     pub services: BTreeMap<String, ServiceName>,
+    /// Whether an address in that claim counts if the token does not say that it is verified.
+    pub trust_email: bool,
 }
 
 impl Default for ClaimNames {
     /// As in the cluster's own tokens.
     fn default() -> Self {
-        Self { scopes: vec!["scope".to_owned()], service: "sub".to_owned(), services: BTreeMap::new() }
+        Self {
+            scopes: vec!["scope".to_owned()],
+            service: "sub".to_owned(),
+            services: BTreeMap::new(),
+            trust_email: false,
+        }
     }
 }
 
@@ -63,7 +73,7 @@ impl ClaimNames {
     /// The caller; `None` if the claims do not say who it is.
     pub(super) fn principal(&self, claims: &Value) -> Option<Principal> {
         let text = |name| find_claim(claims, name).and_then(Value::as_str).filter(|text| !text.is_empty());
-        let named = text(&self.service);
+        let named = text(&self.service).filter(|_| self.unverified_address(claims).is_none());
         let subject = text("sub").or(named).filter(|subject| subject.chars().count() <= MAX_SUBJECT_LEN)?;
         let service = named.and_then(|name| self.services.get(name).cloned().or_else(|| name.parse().ok()));
         Some(Principal {
@@ -77,12 +87,20 @@ impl ClaimNames {
     /// Why the claims name no service, and where an operator can enter it.
     pub(super) fn missing_service_hint(&self, claims: &Value) -> String {
         let claim = &self.service;
+        if let Some(unverified) = self.unverified_address(claims) {
+            return unverified.explain(claim, "auth.trust_email");
+        }
+
         match find_claim(claims, claim).and_then(Value::as_str).filter(|value| !value.is_empty()) {
             Some(value) => {
                 format!("its claim {claim} is {value:?}: add \"{value}=SERVICE\" to auth.services")
             }
             None => format!("it has no text in the claim {claim}, which auth.service_claim names"),
         }
+    }
+
+    fn unverified_address(&self, claims: &Value) -> Option<UnverifiedAddress> {
+        UnverifiedAddress::find(claims, &self.service, self.trust_email)
     }
 
     /// The scopes known here; a token may carry others for other services.
@@ -93,16 +111,17 @@ impl ClaimNames {
 }
 
 /// The caller of a named issuer; `None` if the claims do not say who it is.
-pub(super) fn identity(claims: &Value, issuer: &str, groups_claim: &str) -> Option<Identity> {
+pub(super) fn identity(claims: &Value, issuer_name: &str, issuer: &NamedIssuer) -> Option<Identity> {
     let text = |name: &str| claims.get(name)?.as_str().filter(|text| !text.is_empty());
     let name = ["email", "preferred_username", "name"].into_iter().find_map(text);
+    let groups_count = issuer.unverified_address(claims).is_none();
 
     let identity = Identity {
-        issuer: issuer.to_owned(),
+        issuer: issuer_name.to_owned(),
         subject: text("sub")?.to_owned(),
         name: name.map(|name| name.chars().take(MAX_NAME_CHARS).collect()),
         is_person: name.is_some() && !is_from_client_credentials(claims),
-        groups: texts(claims, groups_claim).map(str::to_owned).collect(),
+        groups: texts(claims, &issuer.groups_claim).filter(|_| groups_count).map(str::to_owned).collect(),
     };
     (identity.qualified_subject().chars().count() <= MAX_SUBJECT_LEN).then_some(identity)
 }
@@ -112,15 +131,6 @@ pub(super) fn identity(claims: &Value, issuer: &str, groups_claim: &str) -> Opti
 fn is_from_client_credentials(claims: &Value) -> bool {
     ["azp", "client_id"].iter().any(|client| claims.get(client) == claims.get("sub"))
         || claims["preferred_username"].as_str().is_some_and(|name| name.starts_with("service-account-"))
-}
-
-/// Some providers send the flag as a text.
-pub(super) fn has_unverified_email(claims: &Value) -> bool {
-    claims["email_verified"] == false || claims["email_verified"] == "false"
-}
-
-pub(super) fn has_claim(claims: &Value, name: &str) -> bool {
-    find_claim(claims, name).is_some()
 }
 
 /// The texts of a claim that is one text, or a list.
@@ -135,12 +145,7 @@ pub(super) fn texts<'a>(claims: &'a Value, name: &str) -> impl Iterator<Item = &
 
 /// The claim of this name, or the one that its dots lead to. Names may contain dots themselves:
 /// `https://example.com/roles`.
-fn find_claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
-    // These claims give rights, and at many providers anybody can enter any address.
-    if name == "email" && has_unverified_email(claims) {
-        return None;
-    }
-
+pub(super) fn find_claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     claims.get(name).or_else(|| {
         let dots = name.match_indices('.');
         dots.filter_map(|(at, _)| Some((claims.get(name.get(..at)?)?, name.get(at + 1..)?)))
@@ -177,6 +182,24 @@ mod tests {
         for odd in [json!({"scope": 7}), json!({"scope": null}), json!({"scope": {"a": "messages:send"}})] {
             assert!(ClaimNames::default().scopes(&odd).is_empty(), "{odd}");
         }
+    }
+
+    #[test]
+    fn an_address_names_a_service_only_once_it_is_known_to_be_verified() {
+        let mut names = names(&["scope"], "email");
+        names.services.insert("shop@example.com".to_owned(), "shop".parse().unwrap());
+        let claims = |flag| json!({"sub": "7f3a", "email": "shop@example.com", "email_verified": flag});
+
+        for (flag, trust_email, is_named) in
+            [(Some(true), false, true), (None, false, false), (None, true, true), (Some(false), true, false)]
+        {
+            names.trust_email = trust_email;
+            let caller = names.principal(&claims(flag)).unwrap();
+            assert_eq!(caller.service.is_some(), is_named, "{flag:?}, {trust_email}");
+        }
+
+        names.trust_email = false;
+        assert!(names.missing_service_hint(&claims(None)).contains("auth.trust_email"));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Authentication: bearer tokens (JWT), their keys, and the cache of verified tokens.
 
+mod address;
 mod cache;
 mod claims;
 mod crypto;

@@ -4,24 +4,26 @@
 use hub_core::access::{Grant, Identity};
 use serde_json::Value;
 
-use super::claims::{has_claim, has_unverified_email};
+use super::NamedIssuer;
+use super::claims::find_claim;
 use super::error::quote;
 
 /// How many groups or claims an explanation lists.
 const MAX_LISTED: usize = 20;
 
 /// `claims` are those of the provider.
-pub(super) fn explain(identity: &Identity, claims: &Value, groups_claim: &str, grants: &[Grant]) -> String {
+pub(super) fn explain(identity: &Identity, claims: &Value, issuer: &NamedIssuer, grants: &[Grant]) -> String {
+    let groups_claim = issuer.groups_claim.as_str();
     let cause = if !identity.groups.is_empty() {
         let hint = near_miss(identity, grants).unwrap_or_default();
         format!("its claim {groups_claim} has {}{hint}", list(identity.groups.iter()))
-    } else if groups_claim == "email" && has_unverified_email(claims) {
-        "the provider has not verified its address (email_verified is false)".to_owned()
+    } else if let Some(unverified) = issuer.unverified_address(claims) {
+        unverified.explain(groups_claim, &format!("auth.issuers.{}.trust_email", identity.issuer))
     } else if claims["_claim_names"].get(groups_claim).is_some() || claims.get("hasgroups").is_some() {
         "the provider has left out its groups because there are too many: have it send only the groups that are \
          assigned to the application"
             .to_owned()
-    } else if has_claim(claims, groups_claim) {
+    } else if find_claim(claims, groups_claim).is_some() {
         format!("its claim {groups_claim} has no group")
     } else {
         let names = list(claims.as_object().into_iter().flat_map(|claims| claims.keys()));

@@ -10,6 +10,7 @@ use jsonwebtoken::{Algorithm, Header};
 use serde::Deserialize as _;
 use serde_json::Value;
 
+use super::address::UnverifiedAddress;
 use super::claims::{self, ClaimNames, RegisteredClaims};
 use super::keys::{KeySet, VerificationKey};
 use super::session::{SESSION_KID, SessionKeys};
@@ -25,7 +26,7 @@ const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 /// Further claims that every token must have, unless it is from a named issuer.
 #[derive(Clone, Debug, Default)]
 pub struct Requirements {
-    /// Its `aud`.
+    /// Its `aud`. A token that the cluster's key has signed may have none.
     pub audience: Option<String>,
     /// Its `iss`.
     pub issuer: Option<String>,
@@ -42,8 +43,16 @@ pub struct NamedIssuer {
     pub audience: String,
     /// The claim with the caller's groups.
     pub groups_claim: String,
+    /// Whether an address in that claim counts if the token does not say that it is verified.
+    pub trust_email: bool,
     /// Its keys.
     pub keys: Arc<KeySet>,
+}
+
+impl NamedIssuer {
+    pub(super) fn unverified_address(&self, claims: &Value) -> Option<UnverifiedAddress> {
+        UnverifiedAddress::find(claims, &self.groups_claim, self.trust_email)
+    }
 }
 
 /// A verified token.
@@ -170,12 +179,12 @@ impl Trust {
 
     /// The caller of the named issuer `name`, with the rights of its grants.
     pub(super) fn principal_from_grants(&self, name: &str, claims: &Value) -> Result<Principal, TokenError> {
-        let groups_claim = &self.issuers.get(name).ok_or(TokenError::NoKey)?.groups_claim;
-        let identity = claims::identity(claims, name, groups_claim).ok_or(TokenError::Subject)?;
+        let issuer = self.issuers.get(name).ok_or(TokenError::NoKey)?;
+        let identity = claims::identity(claims, name, issuer).ok_or(TokenError::Subject)?;
 
         let mut principal = identity.into_principal(&self.grants);
         if let Some(identity) = principal.identity.as_ref().filter(|_| principal.grants.is_empty()) {
-            principal.no_grant_reason = Some(no_grant::explain(identity, claims, groups_claim, &self.grants));
+            principal.no_grant_reason = Some(no_grant::explain(identity, claims, issuer, &self.grants));
         }
         Ok(principal)
     }
@@ -184,7 +193,9 @@ impl Trust {
     fn principal_from_claims(&self, claims: &Value, key: &VerificationKey) -> Result<Principal, TokenError> {
         let Requirements { audience, issuer, claims: provider_names } = &self.requirements;
         let registered = RegisteredClaims::deserialize(claims).map_err(|_| TokenError::Malformed)?;
-        if audience.as_ref().is_some_and(|wanted| !registered.audiences().contains(wanted)) {
+        let needs_audience = !key.is_cluster_key() || registered.aud.is_some();
+        if needs_audience && audience.as_ref().is_some_and(|wanted| !registered.audiences().contains(wanted))
+        {
             return Err(TokenError::Audience(Mismatch::new(registered.audiences(), audience)));
         }
         if issuer.is_some() && registered.iss != *issuer {

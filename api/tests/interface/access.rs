@@ -326,7 +326,7 @@ fn keys_that_are_refused() {
 }
 
 #[test]
-fn audience_and_issuer() {
+fn a_token_of_the_clusters_key_needs_the_issuer_and_no_audience_but_may_not_name_another() {
     let keys = || KeySet::default().with_secret(SECRET).unwrap();
     let demands =
         Requirements { audience: Some("hub".into()), issuer: Some("idp".into()), ..Requirements::default() };
@@ -338,10 +338,11 @@ fn audience_and_issuer() {
         issue(SECRET, &Grant { subject: "shop", scopes, issued_at: now, lifetime, audience, issuer }).unwrap()
     };
     assert!(verifier.verify(&make(Some("hub"), Some("idp")), now).is_ok());
+    assert!(verifier.verify(&make(None, Some("idp")), now).is_ok());
     let refusal = |audience, issuer| verifier.verify(&make(audience, issuer), now).unwrap_err().to_string();
     assert_eq!(
-        refusal(None, Some("idp")),
-        r#"token is for another audience: its aud is missing, and the hub expects "hub""#
+        refusal(Some("chat"), Some("idp")),
+        r#"token is for another audience: its aud is "chat", but the hub expects "hub""#
     );
     assert_eq!(
         refusal(Some("hub"), Some("idp/")),

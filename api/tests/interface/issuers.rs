@@ -34,15 +34,16 @@ impl World {
     }
 
     fn grant(&self, grants: Value) {
-        self.grant_by_claim("groups", grants);
+        self.grant_by_claim("groups", false, grants);
     }
 
-    fn grant_by_claim(&self, groups_claim: &str, grants: Value) {
+    fn grant_by_claim(&self, groups_claim: &str, trust_email: bool, grants: Value) {
         let issuers = [("cluster", &self.cluster), ("company", &self.company)].map(|(name, key)| {
             let issuer = NamedIssuer {
                 issuer: format!("https://{name}"),
                 audience: "hub".to_owned(),
                 groups_claim: groups_claim.to_owned(),
+                trust_email,
                 keys: Arc::new(key.key_set()),
             };
             (name.to_owned(), issuer)
@@ -296,18 +297,27 @@ async fn a_caller_sees_the_claims_of_its_own_token() {
 }
 
 #[tokio::test]
-async fn an_address_matches_a_grant_unless_the_provider_says_that_it_is_not_verified() {
+async fn an_address_matches_a_grant_only_once_it_is_known_to_be_verified() {
     let world = World::new().await;
     let grant = json!({"issuer": "company", "group": "ada@example.com", "scopes": ["services:read"]});
-    world.grant_by_claim("email", json!([grant]));
-    let with_flag = |flag: Value| json!({"email": "ada@example.com", "email_verified": flag});
 
-    for flag in [json!(true), Value::Null] {
-        let token = world.company.token(&claims("company", "00u1", &with_flag(flag)));
-        world.harness.call(Call::get("/api/v1/services").token(&token)).await.expect(200);
-    }
-    for flag in [json!(false), json!("false")] {
-        assert!(world.refusal(with_flag(flag)).await.contains("email_verified is false"));
+    for (flag, trust_email, refusal) in [
+        (json!(true), false, None),
+        (json!("true"), false, None),
+        (Value::Null, true, None),
+        (Value::Null, false, Some("set auth.issuers.company.trust_email")),
+        (json!(false), false, Some("email_verified is false")),
+        (json!("false"), true, Some("email_verified is false")),
+    ] {
+        world.grant_by_claim("email", trust_email, json!([grant]));
+        let address = json!({"email": "ada@example.com", "email_verified": flag});
+
+        if let Some(cause) = refusal {
+            assert!(world.refusal(address).await.contains(cause), "{flag}");
+        } else {
+            let token = world.company.token(&claims("company", "00u1", &address));
+            world.harness.call(Call::get("/api/v1/services").token(&token)).await.expect(200);
+        }
     }
 }
 

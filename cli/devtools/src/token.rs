@@ -22,7 +22,7 @@ pub struct Claims {
     scope: String,
     iat: u64,
     exp: u64,
-    /// The audience, if the cluster requires one.
+    /// The audience. Without one, every cluster with this key accepts the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub aud: Option<String>,
     /// The issuer, if the cluster requires one.

@@ -9,7 +9,7 @@ use hub_core::error::code;
 use hyper::StatusCode;
 use parking_lot::Mutex;
 
-use crate::support::jwks::{key_set, provider, token};
+use crate::support::jwks::{AUDIENCE, key_set, provider, token};
 use crate::support::{Http, TestNode, start_expecting_error, until};
 
 /// Waits until the token is accepted.
@@ -31,7 +31,7 @@ async fn a_key_set_in_a_file_is_read_again_when_it_changes() -> anyhow::Result<(
     let file = folder.path().join("jwks.json");
     std::fs::write(&file, key_set(&old, "old"))?;
     let path = file.to_string_lossy().into_owned();
-    let settings = [("auth.enabled", "true"), ("auth.jwks_file", path.as_str())];
+    let settings = [("auth.enabled", "true"), AUDIENCE, ("auth.jwks_file", path.as_str())];
     let mut node = TestNode::start(&folder.path().join("1"), &settings).await?;
     node.ready(&http).await?;
     let url = format!("{}/api/v1/messages", node.url);
@@ -60,7 +60,7 @@ async fn a_key_set_is_fetched_again_when_a_token_names_a_new_key() -> anyhow::Re
     let new = Ed25519KeyPair::generate()?;
     let shown = Arc::new(Mutex::new(key_set(&old, "old")));
     let (jwks, _running) = provider(&shown).await?;
-    let settings = [("auth.enabled", "true"), ("auth.jwks_url", jwks.as_str())];
+    let settings = [("auth.enabled", "true"), AUDIENCE, ("auth.jwks_url", jwks.as_str())];
     let mut node = TestNode::start(&folder.path().join("1"), &settings).await?;
     node.ready(&http).await?;
     let url = format!("{}/api/v1/messages", node.url);
@@ -82,11 +82,11 @@ async fn a_provider_that_is_down_is_refused_or_waited_for() -> anyhow::Result<()
     let key = Ed25519KeyPair::generate()?;
     let shown = Arc::new(Mutex::new("not yet".to_owned()));
     let (jwks, _running) = provider(&shown).await?;
-    let settings = [("auth.enabled", "true"), ("auth.jwks_url", jwks.as_str())];
+    let settings = [("auth.enabled", "true"), AUDIENCE, ("auth.jwks_url", jwks.as_str())];
     assert_eq!(start_expecting_error(&folder.path().join("1"), &settings).await?.code, code::NO_KEY);
     // With a key of its own, the cluster starts, and uses the provider's keys as soon as it can fetch them.
     let secret = ("auth.secret_key", "a secret key that is long enough for a test");
-    let settings = [settings[0], settings[1], secret];
+    let settings = [settings[0], settings[1], settings[2], secret];
     let mut node = TestNode::start(&folder.path().join("2"), &settings).await?;
     node.ready(&http).await?;
     let (_, checks) = http.get(&format!("{}/readyz?verbose", node.url)).await?;
@@ -109,8 +109,12 @@ async fn a_key_taken_out_of_the_file_is_void_although_the_provider_is_down() -> 
     let path = file.to_string_lossy().into_owned();
     let shown = Arc::new(Mutex::new(key_set(&theirs, "theirs")));
     let (jwks, _running) = provider(&shown).await?;
-    let settings =
-        [("auth.enabled", "true"), ("auth.jwks_file", path.as_str()), ("auth.jwks_url", jwks.as_str())];
+    let settings = [
+        ("auth.enabled", "true"),
+        AUDIENCE,
+        ("auth.jwks_file", path.as_str()),
+        ("auth.jwks_url", jwks.as_str()),
+    ];
     let mut node = TestNode::start(&folder.path().join("1"), &settings).await?;
     node.ready(&http).await?;
     let url = format!("{}/api/v1/messages", node.url);
@@ -140,8 +144,12 @@ async fn the_last_key_of_a_file_or_a_provider_can_be_withdrawn() -> anyhow::Resu
     let shown = Arc::new(Mutex::new(key_set(&theirs, "theirs")));
     let (jwks, _running) = provider(&shown).await?;
 
-    let settings =
-        [("auth.enabled", "true"), ("auth.jwks_file", &file.to_string_lossy()), ("auth.jwks_url", &jwks)];
+    let settings = [
+        ("auth.enabled", "true"),
+        AUDIENCE,
+        ("auth.jwks_file", &file.to_string_lossy()),
+        ("auth.jwks_url", &jwks),
+    ];
     let mut node = TestNode::start(&folder.path().join("1"), &settings).await?;
     node.ready(&http).await?;
     let url = format!("{}/api/v1/messages", node.url);

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 
-use crate::support::jwks::{key_set, provider, token};
+use crate::support::jwks::{AUDIENCE, key_set, provider, token};
 use crate::support::tls::{AUTHORITY, https_proxy};
 use crate::support::{Http, Receiver, TestNode, serve_router, settings, until};
 
@@ -67,6 +67,7 @@ async fn a_key_set_is_fetched_over_tls_through_a_tunnel_to_its_name() -> anyhow:
     let jwks = format!("{origin}/keys");
     let settings = [
         ("auth.enabled", "true"),
+        AUDIENCE,
         ("auth.jwks_url", &jwks),
         ("delivery.ca_file", AUTHORITY),
         ("proxy.enabled", "true"),

@@ -12,10 +12,13 @@ use serde_json::{Value, json};
 
 use super::serve_router;
 
+/// The setting with which a node accepts these tokens.
+pub(crate) const AUDIENCE: (&str, &str) = ("auth.audience", "hub");
+
 pub(crate) fn token(key: &Ed25519KeyPair, kid: &str) -> String {
     let part = |value: Value| URL_SAFE_NO_PAD.encode(value.to_string());
     let expiry = SystemTimeSource.wall().plus(Duration::from_secs(600)).as_millis() / 1_000;
-    let claims = json!({"sub": "shop", "scope": "messages:read", "exp": expiry});
+    let claims = json!({"sub": "shop", "scope": "messages:read", "exp": expiry, "aud": AUDIENCE.1});
     let text = format!("{}.{}", part(json!({"alg": "EdDSA", "kid": kid})), part(claims));
     let signature = URL_SAFE_NO_PAD.encode(key.sign(text.as_bytes()).as_ref());
     format!("{text}.{signature}")

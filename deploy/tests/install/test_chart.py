@@ -728,7 +728,10 @@ def test_the_check_refuses_a_misspelt_setting_and_wrong_keys(image: str) -> None
 
         for variable, reason in reasons.items():
             assert reason in kubelet.check_upgrade(manifests, f"--env={variable}", expect=1)
-        assert "a file is missing" in kubelet.check_upgrade(manifests, "--env=JWKS_FILE=/comes/later")
+
+        keys, audience = "--env=JWKS_FILE=/comes/later", "--env=MESSAGE_HUB_AUTH__AUDIENCE=hub"
+        assert "auth.audience" in kubelet.check_upgrade(manifests, keys, expect=1)
+        assert "a file is missing" in kubelet.check_upgrade(manifests, keys, audience)
 
 
 def test_helm_test_gets_its_message_through_a_hub_that_requires_https_and_an_audience(

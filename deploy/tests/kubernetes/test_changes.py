@@ -108,7 +108,8 @@ def test_a_key_that_changes_in_steps_passes_the_check(release: Release) -> None:
 @pytest.mark.parametrize("store", ["builtin"])
 def test_a_rollout_that_a_wrong_value_has_stopped_continues_with_the_right_one(hub: Release) -> None:
     with under_ledger(hub):
-        hub.shell(f"{manual('Upgrade').strip()} --set settings.auth.jwks_file=/missing")
+        wrong = "settings.auth.jwks_file=/missing,settings.auth.audience=hub"
+        hub.shell(f"{manual('Upgrade').strip()} --set {wrong}")
         eventually("the new pod fails", lambda: "HUB-2001" in hub.shell(f"kubectl logs {NAME}-2 || true"))
 
         hub.upgrade()

@@ -24,10 +24,16 @@ const provider = new Provider(`http://localhost:${port}`, {
   cookies: { keys: ["a key for the cookies of the tests"] },
   pkce: { required: () => true },
   // By default, these are only at the UserInfo endpoint.
-  claims: { email: ["email"], profile: ["groups"] },
+  claims: { email: ["email", "email_verified"], profile: ["groups"] },
+  conformIdTokenClaims: !settings.verified,
   findAccount: (_context, sub) => ({
     accountId: sub,
-    claims: () => ({ sub, email: `${sub}@example.com`, groups: settings.accounts[sub] }),
+    claims: (use) => ({
+      sub,
+      email: `${sub}@example.com`,
+      email_verified: use === "userinfo" ? settings.verified?.includes(sub) : undefined,
+      groups: settings.accounts[sub],
+    }),
   }),
   features: {
     // The built-in pages for logins and errors load fonts from the internet.
@@ -41,7 +47,10 @@ const provider = new Provider(`http://localhost:${port}`, {
       }),
     },
   },
-  extraTokenClaims: (_context, token) => ({ groups: settings.accounts[token.clientId] }),
+  extraTokenClaims: (_context, token) => ({
+    email: settings.verified ? `${token.clientId}@example.com` : undefined,
+    groups: settings.accounts[token.clientId],
+  }),
   renderError: (context, error) => {
     context.body = error;
   },

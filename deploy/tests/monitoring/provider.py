@@ -28,6 +28,8 @@ class Provider:
     # The groups of each account.
     accounts: dict[str, list[str]]
     console_url: str | None
+    # If set, all tokens have an address, and only UserInfo says that those of these accounts are verified.
+    verified: list[str] | None = None
     # The first one signs.
     keys: list[str] = field(default_factory=lambda: [new_key()])
     port: int = 0
@@ -48,6 +50,7 @@ class Provider:
             "port": self.port,
             "keys": self.keys,
             "accounts": self.accounts,
+            "verified": self.verified,
             "clients": self._clients(),
         }
         file = self.folder / "provider.json"
@@ -98,10 +101,13 @@ class Provider:
 
 @contextmanager
 def providing(
-    folder: Path, accounts: dict[str, list[str]], console_url: str | None = None
+    folder: Path,
+    accounts: dict[str, list[str]],
+    console_url: str | None = None,
+    verified: list[str] | None = None,
 ) -> Iterator[Provider]:
     """A running provider."""
-    provider = Provider(folder, accounts, console_url)
+    provider = Provider(folder, accounts, console_url, verified)
     try:
         provider.start()
         yield provider
@@ -114,8 +120,8 @@ def table(header: str, **fields: object) -> str:
     return f"{header}\n" + "".join(f"{name} = {json.dumps(value)}\n" for name, value in fields.items())
 
 
-def issuer(provider: Provider, name: str = "company") -> str:
-    return table(f"[auth.issuers.{name}]", issuer=provider.url, audience=AUDIENCE)
+def issuer(provider: Provider, name: str = "company", **fields: object) -> str:
+    return table(f"[auth.issuers.{name}]", issuer=provider.url, audience=AUDIENCE, **fields)
 
 
 def grant(issuer: str = "company", **fields: object) -> str:

@@ -94,6 +94,19 @@ def running(folder: Path, size: int, **sso: str) -> Iterator[Site]:
             yield Site(address, nodes, provider, settings)
 
 
+@contextmanager
+def running_by_address(folder: Path, verified: list[str], grants: str) -> Iterator[Site]:
+    """One node whose grants name addresses. Only UserInfo says which accounts have a verified one."""
+    with (
+        proxying(lambda _path: nodes[0]) as address,
+        providing(folder, ACCOUNTS, f"http://{address}", verified) as provider,
+    ):
+        client = table("[ui.sso]", issuer="company", url=f"http://{address}", client_secret=CLIENT_SECRET)
+        settings = issuer(provider, groups_claim="email") + client + grants
+        with configured(folder, settings) as nodes:
+            yield Site(address, nodes, provider, settings)
+
+
 def go_to_provider(page: Page) -> None:
     page.get_by_role("link", name="Continue with single sign-on").click()
 

@@ -14,8 +14,19 @@ from playwright.sync_api import Browser, Page, expect
 
 from console import PAGES, Visitor, opened
 from hub import Service, get, make_token, reload, until
+from provider import grant
 from proxy import proxying
-from sso import INTERNS, Site, go_to_provider, is_signed_in, log_in, running, signed_in, visit
+from sso import (
+    INTERNS,
+    Site,
+    go_to_provider,
+    is_signed_in,
+    log_in,
+    running,
+    running_by_address,
+    signed_in,
+    visit,
+)
 
 
 @pytest.fixture(scope="module")
@@ -107,6 +118,21 @@ def test_the_end_of_a_session_keeps_what_was_typed(browser: Browser, site: Site)
 
     expect(page.locator("#session-ended")).to_be_visible(timeout=60_000)
     expect(page.get_by_role("searchbox")).to_have_value("order-17")
+
+
+def test_only_an_address_that_user_info_calls_verified_gets_its_grant(
+    browser: Browser, tmp_path: Path
+) -> None:
+    grants = "".join(grant(group=f"{name}@example.com", manages=["orders"]) for name in ["ada", "intern"])
+    with running_by_address(tmp_path, ["ada"], grants) as site:
+        assert is_signed_in(signed_in(browser, site, "ada"))
+
+        page = opened(browser, site.address)
+        go_to_provider(page)
+        log_in(page, "intern")
+
+        expect(page.get_by_role("alert")).to_contain_text("has not verified its address")
+        assert not is_signed_in(page)
 
 
 def test_a_person_without_a_grant_is_told_which_groups_came(browser: Browser, site: Site) -> None:

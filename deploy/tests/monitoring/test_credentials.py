@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import re
+import subprocess
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -12,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from hub import Node, command, configured, get, make_token, reload, until
+from hub import PROGRAM, Node, command, configured, get, make_token, reload, until
 from provider import AUDIENCE, Provider, grant, issuer, providing, table
 
 ACCOUNTS = {"worker": ["team-shop"]}
@@ -82,6 +83,41 @@ def test_the_first_token_with_a_new_key_is_accepted(
         assert status(node, old) == 200
 
 
+@pytest.mark.parametrize("settings", [named, discovered])
+def test_a_token_for_another_application_is_refused(
+    provider: Provider, tmp_path: Path, settings: Callable[[Provider], str]
+) -> None:
+    with configured(tmp_path, settings(provider)) as (node,):
+        assert status(node, provider.token("worker")) == 200
+        assert status(node, provider.token("worker", audience="chat-api")) == 401
+
+
+def test_a_node_with_the_keys_of_a_provider_and_no_audience_does_not_start(
+    provider: Provider, tmp_path: Path
+) -> None:
+    (tmp_path / "message-hub.toml").write_text(table("[auth]", issuer=provider.url, discover=True))
+
+    done = subprocess.run(
+        [PROGRAM, "serve"], env={}, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
+    )
+
+    assert done.returncode != 0
+    assert "auth.audience" in done.stderr
+
+
+def test_an_address_without_a_flag_counts_only_if_the_operator_trusts_it(tmp_path: Path) -> None:
+    reader = grant(group="worker@example.com", scopes=["services:read"])
+    with (
+        providing(tmp_path, ACCOUNTS, verified=[]) as provider,
+        configured(tmp_path, issuer(provider, groups_claim="email") + reader) as (node,),
+    ):
+        token = provider.token("worker")
+        assert status(node, token) == 403
+
+        reload([node], issuer(provider, groups_claim="email", trust_email=True) + reader)
+        until("the token is accepted", lambda: status(node, token) == 200)
+
+
 def test_an_issuer_that_a_reload_adds_has_only_its_own_grants(provider: Provider, tmp_path: Path) -> None:
     with providing(tmp_path, ACCOUNTS) as partner, configured(tmp_path, named(provider)) as (node,):
         token = partner.token("worker")
@@ -130,7 +166,7 @@ def test_whoami_names_the_grants_of_a_token(provider: Provider, tmp_path: Path) 
     assert "blog" not in printed
 
 
-def test_a_token_made_beside_the_settings_has_their_audience(provider: Provider, tmp_path: Path) -> None:
+def test_a_token_made_beside_the_settings_has_their_issuer(provider: Provider, tmp_path: Path) -> None:
     options = ("--service", "ops", "--scope", "services:read")
     with configured(tmp_path, discovered(provider)) as (node,):
         assert status(node, make_token(*options)) == 401

@@ -52,6 +52,7 @@ fn without_keys(issuer: &Issuer) -> NamedIssuer {
         issuer: issuer.issuer.clone(),
         audience: issuer.audience.clone(),
         groups_claim: issuer.groups_claim.clone().unwrap_or_else(|| "groups".to_owned()),
+        trust_email: issuer.trust_email,
         keys: Arc::new(KeySet::default().without_provider()),
     }
 }

@@ -21,12 +21,6 @@ use crate::config::{Auth, Config, Secret};
 use crate::context::NodeContext;
 use crate::error::CodedError;
 
-/// The problem with using another party's key set without requiring an audience.
-pub(crate) const NO_AUDIENCE_WARNING: &str =
-    "tokens that the identity provider issued for other applications are accepted, too";
-/// How to fix it.
-pub(crate) const NO_AUDIENCE_REMEDY: &str = "set auth.audience to the `aud` of tokens for this hub";
-
 const KEYS_TASK: TaskKind =
     TaskKind { name: "key_sets", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
 
@@ -52,9 +46,6 @@ pub(crate) async fn start_verifier(
         }
         fetched => fetched?,
     };
-    if auth.has_provider() && auth.audience.is_none() {
-        warn!("{NO_AUDIENCE_WARNING}: {NO_AUDIENCE_REMEDY}");
-    }
     let requirements = Requirements {
         audience: auth.audience.clone(),
         issuer: auth.issuer.clone(),
@@ -136,6 +127,7 @@ fn claim_names(auth: &Auth) -> ClaimNames {
         scopes: auth.scope_claims.clone(),
         service: auth.service_claim.clone(),
         services: auth.services.iter().map(|mapping| (mapping.id.clone(), mapping.service.clone())).collect(),
+        trust_email: auth.trust_email,
     }
 }
 

@@ -20,7 +20,7 @@ use oauth2::{
     StandardRevocableToken, TokenResponse, TokenUrl,
 };
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 use url::Url;
 
 use super::identity_provider::{Discovery, Provider};
@@ -168,7 +168,8 @@ impl OpenIdConnect {
             return Err("the provider's ID token does not belong to this sign-in".to_owned());
         }
 
-        // By default, OpenID Connect has the name and the groups only at the UserInfo endpoint.
+        // By default, OpenID Connect has the name and the groups only at the UserInfo endpoint. An address is
+        // no group until it is known to be verified, which may also be said only there.
         let is_complete = caller
             .identity
             .as_ref()
@@ -289,10 +290,46 @@ impl ProviderClient {
         }
 
         if let Value::Object(claims) = &mut claims {
-            for (name, value) in user_info {
-                claims.entry(name).or_insert(value);
-            }
+            merge_user_info(claims, user_info);
         }
         Ok(claims)
+    }
+}
+
+/// The ID token's claims win, except that `email_verified` stays with the address that it is about.
+fn merge_user_info(claims: &mut Map<String, Value>, user_info: Map<String, Value>) {
+    const ADDRESS: [&str; 2] = ["email", "email_verified"];
+    let has_both = |claims: &Map<String, Value>| {
+        ADDRESS.iter().all(|name| claims.get(*name).is_some_and(|one| !one.is_null()))
+    };
+    if !has_both(claims) && has_both(&user_info) {
+        claims.retain(|name, _| !ADDRESS.contains(&name.as_str()));
+    }
+
+    for (name, value) in user_info {
+        claims.entry(name).or_insert(value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_flag_of_one_address_does_not_verify_another() {
+        let address = |email, flag: bool| json!({"email": email, "email_verified": flag});
+
+        for (id_token, user_info, merged) in [
+            (json!({"email": "a"}), json!({"email_verified": true}), address("a", true)),
+            (json!({"email": "a"}), address("b", true), address("b", true)),
+            (json!({"email_verified": true}), address("b", false), address("b", false)),
+            (address("a", false), address("b", true), address("a", false)),
+        ] {
+            let mut claims = id_token.as_object().unwrap().clone();
+            merge_user_info(&mut claims, user_info.as_object().unwrap().clone());
+            assert_eq!(Value::Object(claims), merged, "{id_token} and {user_info}");
+        }
     }
 }

@@ -24,6 +24,9 @@ pub struct Issuer {
     pub audience: String,
     /// The claim with the caller's groups; `groups` if `None`.
     pub groups_claim: Option<String>,
+    /// Whether it verifies every address, so that one counts without `email_verified`.
+    #[serde(default)]
+    pub trust_email: bool,
     /// Where its keys are.
     pub jwks_url: Option<String>,
     /// Or a file with them.

@@ -179,15 +179,18 @@ settings! {
         discover: bool = "false",
         /// Only accept tokens with this `iss`, if set.
         issuer: Option<String> = "",
-        /// Only accept tokens with this `aud`. If it is empty, tokens that the identity provider made for
-        /// other applications are accepted as well.
+        /// Only accept tokens with this `aud`. Required with `jwks_file`, `jwks_url` or `discover`. A token
+        /// that `secret_key` has signed needs no `aud`.
         audience: Option<String> = "",
         /// Claims with the scopes in an identity provider's tokens: a list, or words in a string. Dots lead
         /// into objects: `realm_access.roles`.
         scope_claims: Vec<String> = "scope",
         /// The claim that names the service in an identity provider's tokens.
         service_claim: String = "sub",
-        /// Services by the value of that claim, where their names differ: `0oa1b2c3=orders`.
+        /// Whether the identity provider verifies every address. Otherwise, the claim `email` names a service
+        /// only together with `email_verified: true`.
+        trust_email: bool = "false",
+        /// Services by the value of `service_claim`, where their names differ: `0oa1b2c3=orders`.
         services: Vec<CallerMapping> = "",
         /// Further issuers, as tables `[auth.issuers.NAME]` with `issuer` and `audience`. Their tokens have
         /// only what `grants` give them, and the settings above do not apply to them. In the environment,

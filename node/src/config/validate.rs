@@ -283,6 +283,13 @@ fn check_provider(auth: &Auth, validator: &mut Validator<'_>) {
     if let Some(url) = &auth.jwks_url {
         validator.require(is_safe_for_keys(url), "auth.jwks_url", KEYS_DETAIL);
     }
+    // RFC 7519, section 4.1.3.
+    validator.require(
+        !(auth.enabled && auth.has_provider()) || auth.audience.is_some(),
+        "auth.audience",
+        "is required with the keys of an identity provider, which also signs tokens for other applications: \
+         set it to the `aud` of the tokens for this hub",
+    );
     validator.require(!auth.service_claim.is_empty(), "auth.service_claim", "must name a claim, such as sub");
     if auth.discover {
         let issuer = auth.issuer.as_deref().unwrap_or_default();

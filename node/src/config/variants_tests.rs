@@ -9,6 +9,7 @@ use super::*;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 const AUTHORITY: &str = include_str!("../../../cli/tests/fixtures/tls/authority.pem");
+const AUDIENCE: (&str, &str) = ("MESSAGE_HUB_AUTH__AUDIENCE", "hub");
 
 /// Settings, each with a clean value.
 const CLEAN: &[(&str, &str)] = &[
@@ -165,11 +166,12 @@ fn saved(text: &str) -> Vec<Vec<u8>> {
 #[test]
 fn what_surrounds_a_value_does_not_count() {
     for (name, clean) in CLEAN {
-        let wanted = meaning(&with(&[(name, clean)]).unwrap());
-        assert_ne!(wanted, meaning(&with(&[]).unwrap()), "{name} has no effect");
+        let wanted = meaning(&with(&[(name, clean), AUDIENCE]).unwrap());
+        assert_ne!(wanted, meaning(&with(&[AUDIENCE]).unwrap()), "{name} has no effect");
         for around in PADDINGS {
             let text = around.replace('~', clean);
-            let found = with(&[(name, &text)]).unwrap_or_else(|error| panic!("{name}={text:?}: {error}"));
+            let found =
+                with(&[(name, &text), AUDIENCE]).unwrap_or_else(|error| panic!("{name}={text:?}: {error}"));
             assert_eq!(meaning(&found), wanted, "{name}={text:?}");
         }
     }
@@ -256,11 +258,31 @@ fn authorities_are_read_as_they_were_saved() {
 }
 
 #[test]
+fn the_keys_of_a_provider_need_an_audience() {
+    let keys =
+        file(br#"{"kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}"#);
+    let path = keys.path().to_string_lossy();
+    let issuer = ("MESSAGE_HUB_AUTH__ISSUER", "https://id.example");
+
+    for source in [
+        ("JWKS_FILE", &*path),
+        ("JWKS_URL", "https://id.example/keys"),
+        ("MESSAGE_HUB_AUTH__DISCOVER", "true"),
+    ] {
+        let error = with(&[issuer, source]).map(drop).unwrap_err().to_string();
+        assert!(error.contains("auth.audience") && error.contains("is required"), "{error}");
+
+        with(&[issuer, source, AUDIENCE]).unwrap();
+        with(&[issuer, source, ("MESSAGE_HUB_AUTH__ENABLED", "false")]).unwrap();
+    }
+}
+
+#[test]
 fn a_key_set_is_checked_as_the_node_reads_it() {
     let read = |bytes: &[u8], auth: &str| {
         let file = file(bytes);
         let path = file.path().to_string_lossy();
-        with(&[("JWKS_FILE", &path), ("MESSAGE_HUB_AUTH__ENABLED", auth)]).map(|_| ())
+        with(&[("JWKS_FILE", &path), ("MESSAGE_HUB_AUTH__ENABLED", auth), AUDIENCE]).map(|_| ())
     };
     let key = r#"{"kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}"#;
     for bytes in saved(&format!("{{\"keys\": [{key}]}}\n")).iter().chain(&saved(&format!("{key}\n"))) {

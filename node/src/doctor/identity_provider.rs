@@ -5,7 +5,6 @@ use hub_core::error::{chain, code};
 
 use super::Finding;
 use crate::auth::key_sets::KeySource;
-use crate::auth::{NO_AUDIENCE_REMEDY, NO_AUDIENCE_WARNING};
 use crate::config::{Config, Issuer};
 
 const PART: &str = "sign-in";
@@ -37,9 +36,6 @@ async fn diagnose_main(config: &Config) -> Finding {
             Finding::degraded(PART, chain(&error), cure)
         }
         (Err(error), _) => Finding::from_error(PART, &error),
-        _ if config.auth.audience.is_none() => {
-            Finding::degraded(PART, NO_AUDIENCE_WARNING, format!("{NO_AUDIENCE_REMEDY}."))
-        }
         (_, Some(provider)) => Finding::ok(PART, format!("{provider} can be used")),
         (_, None) => Finding::ok(PART, "tokens are checked with the keys in JWKS_FILE"),
     }
