@@ -191,17 +191,15 @@ impl Caller {
         ))
     }
 
-    /// Refuses to delete a topic for a caller that an enforced rule does not let publish there.
-    pub(super) fn require_topic_owner(&self, state: &State, topic: &ServiceName) -> Result<(), Problem> {
-        if self.0.has_scope(Scope::ClusterAdmin)
-            || self.0.manages(topic)
-            || !state.access.shuts_out(self.0.service.as_ref(), topic)
-        {
+    /// Every service that creates a topic has `topics:manage`, so that scope does not say whose a topic is.
+    /// `action` completes "to …".
+    pub(super) fn require_topic_owner(&self, topic: &ServiceName, action: &str) -> Result<(), Problem> {
+        if self.0.has_scope(Scope::ClusterAdmin) || self.0.manages(topic) {
             return Ok(());
         }
         let detail = format!(
-            "the access rule of {topic} does not let {} publish, so to delete it, the token must also manage it, or have the scope cluster:admin",
-            self.0.subject
+            "{topic} may be another team's: to {action}, the token must also manage it, or have the scope \
+             cluster:admin"
         );
         Err(Problem::new(code::SCOPE, detail).required_scope(Scope::ClusterAdmin))
     }

@@ -6,11 +6,9 @@ use std::collections::BTreeSet;
 use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::message::Status;
-use jsonwebtoken::{EncodingKey, Header};
 use serde_json::{Value, json};
 
-use crate::fakes::NOW_MS;
-use crate::harness::{Call, Harness, SECRET, TestResponse, token};
+use crate::harness::{Call, Harness, TestResponse, signed, token};
 
 /// Each makes a new message or subscription. Words in capitals stand for the caller's own; see
 /// [`World::call`].
@@ -251,10 +249,7 @@ impl World {
 
     /// Calls with a token that has no scope.
     async fn manage(&self, patterns: &[&str], line: &str, body: &str) -> TestResponse {
-        let claims = json!({"sub": format!("manager of {patterns:?}"), "exp": NOW_MS, "manages": patterns});
-        let token =
-            jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET).unwrap())
-                .unwrap();
+        let token = signed(&json!({"sub": format!("manager of {patterns:?}"), "manages": patterns}));
         self.harness.call(self.call(line, body).token(&token)).await
     }
 
@@ -540,14 +535,38 @@ async fn a_target_replays_its_own_dead_letters_unless_its_token_only_reads() {
 }
 
 #[tokio::test]
-async fn a_service_that_an_enforced_rule_shuts_out_cannot_delete_the_topic() {
-    for (mode, caller, status) in
-        [("enforce", "blog", 403), ("report", "blog", 204), ("enforce", "shop", 204)]
-    {
-        let world = World::of("shop", mode).await;
-        let call = world.call("DELETE /topics/orders", "").token(&token(caller, &[Scope::TopicsManage]));
+async fn the_scope_for_topics_creates_any_but_changes_only_those_that_the_token_manages() {
+    let label = r#"{"label": "blog"}"#;
 
-        world.harness.call(call).await.expect(status);
+    for (line, body, foreign, own) in [
+        ("PUT /topics/new", label, 201, 201),
+        ("PUT /topics/orders", "", 200, 200),
+        ("PUT /topics/orders", label, 403, 200),
+        ("PUT /topics/later?force=true", "", 403, 201),
+        ("DELETE /topics/orders", "", 403, 204),
+        ("DELETE /topics/orders?force=true", "", 403, 204),
+    ] {
+        for (manages, status) in [("blog", foreign), ("*", own)] {
+            let world = World::of("shop", "report").await;
+            let token = signed(&json!({"sub": "shop", "scope": "topics:manage", "manages": [manages]}));
+
+            let response = world.harness.call(world.call(line, body).token(&token)).await;
+
+            assert_eq!(response.status.as_u16(), status, "{manages}: {line} {body}: {}", response.text());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_service_repeats_the_creation_of_a_topic_with_its_label() {
+    let world = World::of("shop", "enforce").await;
+
+    for status in [201, 200] {
+        world
+            .harness
+            .call_as("shop", world.call("PUT /topics/new", r#"{"label": "a"}"#))
+            .await
+            .expect(status);
     }
 }
 

@@ -85,6 +85,14 @@ pub fn token(service: &str, scopes: &[Scope]) -> String {
     issue(SECRET, &grant).unwrap()
 }
 
+/// A token of the cluster with these claims.
+pub fn signed(claims: &Value) -> String {
+    let mut claims = claims.clone();
+    claims["exp"] = NOW_MS.into();
+    let key = jsonwebtoken::EncodingKey::from_secret(SECRET).unwrap();
+    jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key).unwrap()
+}
+
 /// A token that may do everything.
 pub fn admin() -> String {
     token("admin", &Scope::ALL)

@@ -11,7 +11,7 @@ use hub_core::time::Timestamp;
 use serde_json::{Value, json};
 
 use crate::fakes::NOW_MS;
-use crate::harness::{Call, Harness, TestResponse, token};
+use crate::harness::{Call, Harness, TestResponse, signed, token};
 
 /// All that a service can have without being an operator.
 pub const SERVICE_SCOPES: [Scope; 8] = [
@@ -198,7 +198,8 @@ async fn only_an_operator_deletes_a_topic_that_an_operator_has_paused() {
     let harness = Harness::with_all_modes(|_| {}).await;
     harness.call(Call::put("/api/v1/services/orders/pause").admin()).await.expect(200);
 
-    harness.call_as("shop", Call::delete("/api/v1/topics/orders?force=true")).await.rejected(code::SCOPE);
+    let owner = signed(&json!({"sub": "shop", "scope": "topics:manage", "manages": ["orders"]}));
+    harness.call(Call::delete("/api/v1/topics/orders?force=true").token(&owner)).await.rejected(code::SCOPE);
 
     assert_eq!(harness.audit_targets("topic.delete.refused"), ["orders"]);
     harness.call(Call::delete("/api/v1/topics/orders").admin()).await.expect(204);

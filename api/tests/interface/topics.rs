@@ -41,8 +41,8 @@ async fn a_service_subscribes_only_itself_and_only_with_the_scope() {
         harness.call(call(SUBSCRIPTION).token(&other)).await.rejected(code::FOREIGN_SERVICE);
         harness.call(call(SUBSCRIPTION).token(&subscriber)).await.expect(status);
         harness.call(call("/api/v1/topics/new").token(&subscriber)).await.rejected(code::SCOPE);
-        harness.call(call("/api/v1/topics/new").token(&manager)).await.expect(status);
     }
+    harness.call(Call::put("/api/v1/topics/new").token(&manager)).await.expect(201);
 }
 
 #[tokio::test]

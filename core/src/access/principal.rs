@@ -28,7 +28,7 @@ pub enum Scope {
     ServicesRegister,
     /// Read the registry.
     ServicesRead,
-    /// Create and delete topics.
+    /// Create topics, and delete those that the caller manages.
     TopicsManage,
     /// Subscribe the caller's own service to topics.
     TopicsSubscribe,

@@ -49,15 +49,6 @@ impl AccessRules {
         self.0.get(target).is_some_and(|rule| rule.mode == AccessMode::Enforce && rule.senders.is_some())
     }
 
-    /// Whether an enforced rule lets this service, or a caller that is none, send no type at all to the
-    /// target.
-    #[must_use]
-    pub fn shuts_out(&self, service: Option<&ServiceName>, target: &ServiceName) -> bool {
-        let mut allowed = self.0.get(target).into_iter().flat_map(|rule| rule.senders.iter().flatten());
-        let name = service.map_or("", ServiceName::as_str);
-        self.limits_senders(target) && !allowed.any(|sender| matches_pattern(&sender.service, name))
-    }
-
     /// `None` if the message of a schedule may be sent.
     #[must_use]
     pub fn template_denial(&self, message: &Template) -> Option<Denial> {

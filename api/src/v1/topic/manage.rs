@@ -10,12 +10,13 @@ use axum::response::Response;
 use hub_core::access::Scope;
 use hub_core::control::{Command, Refusal, Registration, TopicCommand};
 use hub_core::error::code;
+use hub_core::id::ServiceName;
 use hub_core::registry::DeliveryMode;
 use hub_types::topic::{TopicInput, TopicView};
 
 use super::read::topic_view;
 use super::{propose, topic_name};
-use crate::extract::{Params, read_optional_body, reject_preconditions};
+use crate::extract::{Caller, Params, read_optional_body, reject_preconditions};
 use crate::hub::Hub;
 use crate::json;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
@@ -31,7 +32,8 @@ const MANAGERS: [Scope; 2] = [Scope::TopicsManage, Scope::ClusterAdmin];
 /// Create a topic
 ///
 /// A repeat changes nothing. Topics and services share one set of names, so it is refused while messages,
-/// sagas or schedules wait for a service of this name.
+/// sagas or schedules wait for a service of this name. For `force`, and to change the label of a topic, the
+/// token must also manage the name, or have the scope `cluster:admin`.
 #[utoipa::path(
     put,
     path = "/api/v1/topics/{name}",
@@ -66,6 +68,9 @@ pub(super) async fn create(
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let TopicInput { label } =
         json::read_valid(&body.bytes, |reader| TopicInput { label: reader.string("label") })?;
+    if let Err(refusal) = authorize_create(&hub, &change.caller, &topic, label.as_deref(), force).await {
+        return change.audited(&hub, "topic.create", name, async { Err(refusal) }).await;
+    }
     if !force {
         name_use::check_new_topic(&hub, &topic).await?;
     }
@@ -82,11 +87,31 @@ pub(super) async fn create(
     Ok(change_response(&hub, index, (status, Json(topic_view(&topic, &hub.view.current())))))
 }
 
+/// Anyone may create a topic, or repeat that. Only its owner takes over waiting work, or changes its label.
+async fn authorize_create(
+    hub: &Hub,
+    caller: &Caller,
+    topic: &ServiceName,
+    label: Option<&str>,
+    force: bool,
+) -> Result<(), Problem> {
+    if force {
+        return caller.require_topic_owner(topic, "create it with `force`");
+    }
+    let (Some(label), Err(refusal)) = (label, caller.require_topic_owner(topic, "change its label")) else {
+        return Ok(());
+    };
+
+    let state = hub.read_control(true, hub.deadline()).await?;
+    let is_changed = state.topic(topic).is_some_and(|old| old.label.as_deref() != Some(label));
+    if is_changed { Err(refusal) } else { Ok(()) }
+}
+
 /// Delete a topic
 ///
 /// Its subscriptions end. Copies that exist are still delivered. It is refused while its subscribers wait for
 /// publications, unless `force=true`. These then wait until the topic is created again and has a subscriber,
-/// or become dead letters.
+/// or become dead letters. The token must also manage the topic, or have the scope `cluster:admin`.
 #[utoipa::path(
     delete,
     path = "/api/v1/topics/{name}",
@@ -118,7 +143,7 @@ pub(super) async fn delete(
             .audited(&hub, "topic.delete", name, async { Err(Refusal::OperatorDecision.into()) })
             .await;
     }
-    if let Err(refusal) = change.caller.require_topic_owner(&state, &topic) {
+    if let Err(refusal) = change.caller.require_topic_owner(&topic, "delete it") {
         return change.audited(&hub, "topic.delete", name, async { Err(refusal) }).await;
     }
     if !force && state.topic(&topic).is_some() {
