@@ -54,6 +54,9 @@ enum Command {
         /// before.
         #[arg(long)]
         finish: bool,
+        /// Finish without a question, even if access rules then deny copies of topics.
+        #[arg(long, short = 'y', requires = "finish")]
+        yes: bool,
     },
     /// Start deliveries and health checks of a cluster that was restored from a backup, or acknowledge a data
     /// loss.
@@ -140,7 +143,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             set_traffic(&client, "undrain", node.id(), "takes work again").await.map(drop)
         }
         Command::Recover(args) => recover::run(args).await,
-        Command::Upgrade { finish } => cluster_upgrade::run(&client, output, finish).await,
+        Command::Upgrade { finish: true, yes } => cluster_upgrade::finish(&client, yes).await,
+        Command::Upgrade { finish: false, .. } => cluster_upgrade::show(&client, output).await,
         Command::Resume => resume(&client).await,
         Command::Remove { node } => {
             client.send(Call::delete(format!("/api/v1/cluster/members/{node}")).long()).await?;

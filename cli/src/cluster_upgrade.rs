@@ -1,32 +1,85 @@
 //! `cluster upgrade`: which versions the nodes run, and may run.
 
 use hub_core::control::Formats;
-use message_hub_client::{Call, Client, ClusterView, UpgradeView};
+use hub_types::cluster::RestrictedSubscription;
+use message_hub_client::{Answer, Call, Client, ClusterView, UpgradeView};
+use serde::Deserialize;
 
-use super::output::{Output, note};
+use super::output::{self, Output, note};
 use super::{Exit, Failure};
 
 const KEEPS_DEAD_LETTERS: &str = "the cluster keeps all dead letters, as version 0.1 did. Seven days after \
     `message-hub cluster upgrade --finish`, `messages.dead_letter_retention` and `messages.dead_letter_bytes` \
     begin to apply";
 
-pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result<(), Failure> {
-    if finish {
-        let response = client.send(Call::post("/api/v1/cluster/upgrade/finish")).await?;
-        let upgrade: UpgradeView = response.json()?;
-        note(&format!("finished: from now on every node runs {} or newer", upgrade.oldest_version));
-        if Formats::supported_by(&upgrade.oldest_version) < Formats::NEWEST {
-            let newest = Formats::NEWEST.min_version();
-            note(&format!(
-                "the node that answered runs an older version: it cannot finish an upgrade to {newest}"
-            ));
+/// What finishing the upgrade changes. The client's `UpgradeView` is released, so it cannot get these fields.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Effects {
+    keeps_dead_letters: bool,
+    restricted_subscriptions: Vec<RestrictedSubscription>,
+}
+
+impl Effects {
+    fn read(cluster: &Answer) -> Result<Self, Failure> {
+        #[derive(Deserialize)]
+        struct Cluster {
+            upgrade: Option<Effects>,
         }
-        return Ok(());
+
+        Ok(cluster.json::<Cluster>()?.upgrade.unwrap_or_default())
     }
+}
+
+pub(super) async fn finish(client: &Client, yes: bool) -> Result<(), Failure> {
+    let restricted =
+        Effects::read(&client.send(Call::get("/api/v1/cluster")).await?)?.restricted_subscriptions;
+    warn_of_restricted(&restricted);
+    if !restricted.is_empty() && !yes {
+        confirm()?;
+    }
+
+    let response = client.send(Call::post("/api/v1/cluster/upgrade/finish")).await?;
+    let upgrade: UpgradeView = response.json()?;
+    note(&format!("finished: from now on every node runs {} or newer", upgrade.oldest_version));
+    if Formats::supported_by(&upgrade.oldest_version) < Formats::NEWEST {
+        let newest = Formats::NEWEST.min_version();
+        note(&format!(
+            "the node that answered runs an older version: it cannot finish an upgrade to {newest}"
+        ));
+    }
+    Ok(())
+}
+
+fn confirm() -> Result<(), Failure> {
+    if !output::can_prompt() {
+        return Err(Failure::Usage("without a terminal, this needs --yes. Nothing was changed".to_owned()));
+    }
+    if output::confirm("Finish the upgrade?")? { Ok(()) } else { Err(output::report_declined()) }
+}
+
+fn warn_of_restricted(subscriptions: &[RestrictedSubscription]) {
+    if subscriptions.is_empty() {
+        return;
+    }
+
+    note(
+        "warning: once the upgrade is finished, a copy for one of these subscriptions is a dead letter if the \
+         subscriber's access rule does not allow its publisher:",
+    );
+    for subscription in subscriptions {
+        note(&format!("  {subscription}"));
+    }
+    note(
+        "`message-hub access denials` shows such publishers. Add them to the subscriber's rule, or give the topic \
+         an enforced rule for senders",
+    );
+}
+
+pub(super) async fn show(client: &Client, output: Output) -> Result<(), Failure> {
     let response = client.send(Call::get("/api/v1/cluster")).await?;
     let cluster: ClusterView = response.json()?;
-    // The client's `UpgradeView` is released, so it cannot get this field.
-    let keeps_dead_letters = response.json::<serde_json::Value>()?["upgrade"]["keeps_dead_letters"] == true;
+    let Effects { keeps_dead_letters, restricted_subscriptions } = Effects::read(&response)?;
     let titles = ["NODE", "LIVE", "VERSION", "REST"];
     let live = |live: Option<bool>| if live == Some(false) { "no" } else { "yes" };
     let rows: Vec<Vec<String>> = cluster
@@ -47,12 +100,14 @@ pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result
         .collect();
     let document = serde_json::json!({
         "nodes": nodes, "upgrade": cluster.upgrade, "keeps_dead_letters": keeps_dead_letters,
+        "restricted_subscriptions": restricted_subscriptions,
     });
     output.rows(&titles, &rows, &document)?;
     let Some(upgrade) = cluster.upgrade else {
         note("the node that answered runs 0.1: ask one of the new version how far the upgrade is");
         return Err(Failure::Reported(Exit::Failed));
     };
+    warn_of_restricted(&restricted_subscriptions);
     if is_outdated(&upgrade, cluster.nodes.iter().map(|node| node.version.as_str())) {
         note(
             "the node that answered runs the old version: ask one of the new version how far the upgrade is",

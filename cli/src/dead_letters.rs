@@ -90,7 +90,7 @@ struct Selection {
     #[arg(long, group = "filter", value_name = "TEXT", allow_hyphen_values = true)]
     target_reason: Option<String>,
     /// Only those that were given up for this reason: gone, rejected, exhausted, too_old, no_target,
-    /// backlog_full.
+    /// backlog_full, access_denied.
     #[arg(long, value_name = "REASON", conflicts_with = "ids")]
     dead_reason: Option<String>,
     /// All dead letters.

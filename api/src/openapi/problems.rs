@@ -161,7 +161,7 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "discardDeadLetter" => (Some(SENDERS_AND_TARGETS), &[NO_BODY, STORE_WRITE, MESSAGE]),
         "replayDeadLetter" => (
             Some(SENDERS_AND_TARGETS),
-            &[NO_BODY, STORE_WRITE, MESSAGE, &[code::EXPIRED, code::OUT_OF_ORDER]],
+            &[NO_BODY, STORE_WRITE, MESSAGE, &[code::EXPIRED, code::OUT_OF_ORDER, code::ACCESS_DENIED]],
         ),
         "registerService" => (Some(OWNERS), &[BODY, CONTROL, CONTROL_WRITE, REGISTRATION]),
         "patchService" => (

@@ -15,7 +15,7 @@ use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::job::Action;
 use hub_core::message::{Filter, Record, Status};
-use hub_core::port::DeadLetterOutcome;
+use hub_core::port::{Consistency, DeadLetterOutcome};
 use hub_core::time::Timestamp;
 use hub_types::command;
 use serde::Serialize;
@@ -23,6 +23,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use super::access::require_access;
 use super::control::ChangeRequest;
 use super::message::{
     MessagePage, MessageView, Narrowing, READERS, TIME, authorize_change, conflict, find, list_query, search,
@@ -133,7 +134,8 @@ fn no_dead_letter() -> Problem {
 /// Send a dead letter again
 ///
 /// The message keeps its id and its attempts; `retry_count` starts again. Refused if the message has expired.
-/// One that has an ordering key and is not strict needs `out_of_order=send`.
+/// One that has an ordering key and is not strict needs `out_of_order=send`. One with the reason
+/// `access_denied` needs an access rule that allows it now.
 #[utoipa::path(
     post,
     path = "/api/v1/dead-letters/{id}/replay",
@@ -156,7 +158,10 @@ async fn replay(
     let out_of_order = params.parsed("out_of_order", "send or skip");
     let id = authorize_change(&hub, &change, Action::Replay, &id, params, body).await?;
     let work = async {
-        let replayed = order::replay(&hub, &change.caller, id, out_of_order).await?;
+        let record = find(&hub, &change.caller, id, Consistency::Linearizable, hub.deadline()).await?;
+        require_access(&hub, |rules| rules.replay_denial(&record)).await?;
+
+        let replayed = order::replay(&hub, &record, out_of_order).await?;
         let instead = match replayed {
             DeadLetterOutcome::Conflict(Status::Delivered | Status::Discarded) => {
                 // People who have lost the response to their first replay must not deliver the message twice.

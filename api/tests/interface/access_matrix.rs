@@ -33,8 +33,19 @@ const WAYS_IN: &[(&str, &str, &str)] = &[
     ("startSaga", "POST /sagas", SAGA),
     ("putSchedule", "PUT /schedules/NAME", SCHEDULE),
     ("putSchedule", "PUT /schedules/NAME?allow_unregistered=true", SCHEDULE),
+    ("putSchedule", "PUT /schedules/news", r#"{"every_seconds": 60, "message": {"topic": "orders", BODY}}"#),
     ("runSchedule", "POST /schedules/NAME/run", ""),
     ("subscribe", "PUT /topics/orders/subscriptions/NAME", ""),
+    ("subscribe", "PUT /topics/orders/subscriptions/NAME", r#"{"since": "2020-01-01T00:00:00Z"}"#),
+];
+
+/// Each would deliver a copy that the rule of its subscriber has denied. The ways that lead to such a copy
+/// need the workers, so they are in `cli/tests/cluster/access.rs`.
+const WAYS_FOR_A_DENIED_COPY: &[(&str, &str)] = &[
+    ("POST /dead-letters/DEAD/replay", ""),
+    ("POST /dead-letters/DEAD/replay?out_of_order=send", ""),
+    ("POST /messages?resends=DEAD", r#"{"sender_service": "NAME", MESSAGE}"#),
+    ("POST /messages?replaces=DEAD", r#"{"sender_service": "NAME", MESSAGE}"#),
 ];
 
 /// Each shows the text in the last column to the owner alone.
@@ -234,6 +245,22 @@ impl World {
         world
     }
 
+    /// The same, but `DEAD` is a denied copy from a topic without a rule.
+    async fn with_denied_copy(owner: &str) -> Self {
+        let world = Self::of(owner, "enforce").await;
+        for line in ["PUT /topics/news", "PUT /topics/news/subscriptions/stock"] {
+            world.harness.call(world.call(line, "").admin()).await.expect(201);
+        }
+
+        let dead = world.fill("DEAD").parse().unwrap();
+        let copy = json!({"topic": "news", "publication_id": world.fill("OPEN"), "denied": true});
+        world.harness.fakes.store.records.lock().entry(dead).and_modify(|record| {
+            record.dead_reason = Some("access_denied".into());
+            record.message.extras = serde_json::from_value(copy).unwrap();
+        });
+        world
+    }
+
     /// The same after a manager of the team has paused `stock`, and begun a job of each kind.
     async fn managed() -> Self {
         let world = Self::of("shop", "enforce").await;
@@ -327,6 +354,25 @@ async fn every_way_in_is_closed_to_a_forbidden_sender_and_stores_nothing() {
         assert!(problem.to_string().contains("rogue may not"), "{problem}");
     }
     assert_eq!(stored(), before);
+}
+
+#[tokio::test]
+async fn nobody_sends_a_denied_copy_again_until_a_rule_allows_its_publisher() {
+    for (line, body) in WAYS_FOR_A_DENIED_COPY {
+        let world = World::with_denied_copy("rogue").await;
+        let call = || world.call(line, body);
+        world.harness.call_as("rogue", call()).await.rejected(code::ACCESS_DENIED);
+        world.harness.call(call().admin()).await.rejected(code::ACCESS_DENIED);
+
+        for path in ["services/stock", "topics/news"] {
+            let world = World::with_denied_copy("rogue").await;
+            let set = world.harness.set_rule(path, &json!({"senders": [{"service": "rogue"}]})).await;
+            assert!(set.status.is_success(), "{}", set.text());
+
+            let response = world.harness.call_as("rogue", world.call(line, body)).await;
+            assert!(response.status.is_success(), "{path}: {line}: {}", response.text());
+        }
+    }
 }
 
 #[tokio::test]

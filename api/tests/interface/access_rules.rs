@@ -110,6 +110,7 @@ async fn a_copy_is_resent_under_its_topics_rule_but_only_with_its_type_and_to_an
         Extras { topic: Some("orders".parse().unwrap()), publication_id: Some(id), ..Extras::default() };
     harness.fakes.store.records.lock().get_mut(&id).unwrap().message.extras = Some(Arc::new(extras));
     harness.set_rule("services/stock", &json!({"senders": []})).await.expect(201);
+    harness.set_rule("topics/orders", &json!({"senders": [{"service": "shop"}]})).await.expect(201);
     let query = format!("?resends={id}");
     let resend =
         |message_type| harness.send(&query, json!({"target_service": "stock", "message_type": message_type}));
@@ -117,7 +118,8 @@ async fn a_copy_is_resent_under_its_topics_rule_but_only_with_its_type_and_to_an
     resend("t").await.expect(202);
     resend("other").await.rejected(code::ACCESS_DENIED);
 
-    harness.set_rule("topics/orders", &json!({"subscribers": []})).await.expect(201);
+    let closed = json!({"senders": [{"service": "shop"}], "subscribers": []});
+    harness.set_rule("topics/orders", &closed).await.expect(200);
     resend("t").await.rejected(code::ACCESS_DENIED);
     assert!(harness.finding("access_denied").await.unwrap().contains("from stock"));
 }

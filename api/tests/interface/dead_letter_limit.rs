@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use hub_core::control::{Command, Formats};
 use hub_core::error::code;
 use hub_core::message::Status;
 use serde_json::{Value, json};
@@ -122,6 +123,21 @@ async fn publications_are_refused_only_while_the_backlog_of_the_heaviest_subscri
     set_waits(Duration::ZERO);
     harness.hub.sample_dead_letters().await.unwrap();
     harness.call(send("orders")).await.expect(202);
+}
+
+#[tokio::test]
+async fn a_publication_whose_copy_the_heaviest_subscriber_would_deny_is_refused() {
+    let harness = harness().await;
+    harness.apply(Command::FinishUpgrade(Formats::NEWEST));
+    for path in ["orders", "orders/subscriptions/stock"] {
+        harness.call(Call::put(&format!("/api/v1/topics/{path}")).admin()).await.expect(201);
+    }
+    fail(&harness, 4).await;
+    harness.set_rule("services/stock", &json!({"senders": [{"service": "shop"}]})).await.expect(201);
+    let publish = |sender| harness.send("", json!({"sender_service": sender, "topic": "orders"}));
+
+    publish("shop").await.expect(202);
+    publish("mail").await.rejected(code::DEAD_LETTERS_FULL);
 }
 
 #[tokio::test]

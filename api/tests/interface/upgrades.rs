@@ -73,3 +73,24 @@ async fn finishing_starts_the_grace_period_of_dead_letters_that_a_raise_has_kept
     let state = harness.fakes.control.view();
     assert_eq!((state.keeps_dead_letters, state.upgraded_at), (false, Some(state.clock)));
 }
+
+#[tokio::test]
+async fn the_cluster_lists_the_subscriptions_whose_copies_the_end_of_the_upgrade_can_deny() {
+    let harness = founded_with("0.6.0");
+    for service in ["closed", "open"] {
+        harness.register(service).await;
+    }
+    for topic in ["limited", "news"] {
+        for path in ["", "/subscriptions/closed", "/subscriptions/open"] {
+            harness.call(Call::put(&format!("/api/v1/topics/{topic}{path}")).admin()).await.expect(201);
+        }
+    }
+    for path in ["services/closed", "topics/limited"] {
+        harness.set_rule(path, &json!({"senders": [{"service": "shop"}]})).await.expect(201);
+    }
+    let listed = async || harness.read("/api/v1/cluster").await["upgrade"]["restricted_subscriptions"].take();
+
+    assert_eq!(listed().await, json!([{"topic": "news", "service": "closed"}]));
+    finish(&harness).await.expect(200);
+    assert_eq!(listed().await, json!(null));
+}

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use anyhow::{Context, ensure};
-use hub_chaos_tests::cluster::{Cluster, RestEndpoint as _};
+use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT, RestEndpoint as _};
 use hub_chaos_tests::test_dir::TestDir;
-use hub_chaos_tests::{program, scenario};
+use hub_chaos_tests::{program, scenario, wait};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -59,6 +59,50 @@ fn settings_without_an_owner_survive_a_registration_once_they_are_set_again() ->
         old.run(&cluster, "services register --file worker.json").await?;
         old.expect(&cluster, &[("/delivery/max_concurrency", json!(2)), ("/retry/max_retries", json!(3))])
             .await
+    })
+}
+
+#[test]
+fn a_rule_denies_copies_only_once_an_operator_has_agreed_to_finish_the_upgrade() -> anyhow::Result<()> {
+    const PUBLISH: &str = "messages send --sender mail --topic orders --type refund --content 1";
+    const RULES: &str = "
+topics: [orders]
+services: {payments: {delivery: {mode: pull}, subscriptions: {orders: {}}}}
+access: {payments: {senders: [{service: shop}]}}";
+
+    scenario::run_concurrently("denied-copies", async |dir| {
+        let mut cluster = single_node(dir, &program::released()?, Founder::LastRelease).await?;
+        fs::write(dir.path().join("rules.yaml"), RULES)?;
+        CommandLine::new(dir, program::released()?)?.run(&cluster, "apply -f rules.yaml").await?;
+
+        let node = cluster.nodes.first_mut().context("a node")?;
+        node.stop().await?;
+        node.set_program(&program::message_hub()?);
+        node.set_env("MESSAGE_HUB_RAFT__FINISH_UPGRADES", "true");
+        node.start(&[]).await?;
+        cluster.ready().await?;
+
+        let new = CommandLine::new(dir, program::message_hub()?)?;
+        new.run(&cluster, PUBLISH).await?;
+        let received = new.run(&cluster, "messages receive payments --wait 1m").await?;
+        ensure!(received["messages"][0]["message_type"] == "refund", "{received}");
+
+        let refused =
+            new.output(&cluster, "cluster upgrade --finish").await.err().context("it has not asked")?;
+        ensure!(refused.to_string().contains("payments subscribes to orders"), "{refused}");
+        let shown = new.run(&cluster, "cluster upgrade").await?;
+        ensure!(
+            shown["restricted_subscriptions"] == json!([{"topic": "orders", "service": "payments"}]),
+            "{shown}"
+        );
+
+        new.output(&cluster, "cluster upgrade --finish --yes").await?;
+        new.run(&cluster, PUBLISH).await?;
+        wait::until("the copy is a dead letter", READY_TIMEOUT, async || {
+            let listed = new.run(&cluster, "dead-letters list").await?;
+            Ok((listed["items"][0]["reason"] == "access_denied").then_some(()))
+        })
+        .await
     })
 }
 

@@ -1,12 +1,14 @@
-//! `access suggest`: writes rules that allow what the hub has seen: messages, sagas, schedules, transactions
-//! and subscriptions.
+//! `access suggest`: writes rules that allow what the hub has seen: messages, copies of publications, sagas,
+//! schedules, transactions and subscriptions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use hub_core::access::{Scope, check_rule};
+use hub_core::access::{AccessRules, Scope, check_rule};
 use hub_core::id::{MessageId, SagaId, ServiceName};
-use hub_types::access::{AccessMode, AccessRule, AllowedSender, DenialCount, ENLIST_TYPE};
+use hub_types::access::{AccessMode, AccessRule, AllowedSender, Denial, DenialCount, ENLIST_TYPE};
 use hub_types::origin::SagaOrigin;
+use hub_types::pattern::matches_pattern;
 use message_hub_client::{Call, Client, Error, TopicView};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -27,10 +29,10 @@ pub(super) struct Args {
 #[derive(Deserialize)]
 struct StoredMessage {
     id: MessageId,
-    sender_service: String,
+    sender_service: ServiceName,
     message_type: String,
-    /// Set for a copy, which the rule of this topic governs.
-    topic: Option<String>,
+    /// Set for a copy.
+    topic: Option<ServiceName>,
     saga: Option<SagaOrigin>,
 }
 
@@ -53,7 +55,7 @@ struct Schedule {
 
 #[derive(Deserialize)]
 struct ScheduledMessage {
-    sender_service: String,
+    sender_service: ServiceName,
     #[serde(alias = "topic")]
     target_service: ServiceName,
     message_type: String,
@@ -65,18 +67,65 @@ struct TransactionParties {
     participants: Vec<ServiceName>,
 }
 
-/// The message types by target and sender.
-#[derive(Default)]
-struct SeenTypes(BTreeMap<ServiceName, BTreeMap<String, BTreeSet<String>>>);
+/// What the rules must allow.
+struct SeenTypes {
+    /// The message types by target and sender.
+    types: BTreeMap<ServiceName, BTreeMap<String, BTreeSet<String>>>,
+    /// The rules that the hub has.
+    rules: AccessRules,
+}
 
 impl SeenTypes {
     fn add(&mut self, sender: &str, target: &ServiceName, message_type: &str) {
-        let senders = self.0.entry(target.clone()).or_default();
+        let senders = self.types.entry(target.clone()).or_default();
         senders.entry(sender.to_owned()).or_default().insert(message_type.to_owned());
     }
 
+    /// The rule of a subscriber must allow the publisher, unless the topic's rule does.
+    fn add_copy(
+        &mut self,
+        sender: &ServiceName,
+        topic: &ServiceName,
+        subscriber: &ServiceName,
+        message_type: &str,
+    ) {
+        if self.rules.admits_publication(sender, topic, message_type) {
+            return;
+        }
+
+        let is_new = self
+            .types
+            .get(subscriber)
+            .and_then(|senders| senders.get(sender.as_str()))
+            .is_none_or(|types| !types.contains(message_type));
+        let denial = self.rules.send_denial(sender, subscriber, message_type).filter(Denial::is_enforced);
+        if let Some(denial) = denial.filter(|_| is_new) {
+            output::note(&format!(
+                "warning: {denial}, but publishes it to {topic}. An enforced rule stays as it is: if \
+                 {subscriber} needs these copies, add {sender} to its senders"
+            ));
+        }
+        self.add(sender.as_str(), subscriber, message_type);
+    }
+
+    /// A schedule may not have run yet. If it publishes, its copies count, too.
+    fn add_schedule(&mut self, message: &ScheduledMessage, topics: &[TopicView]) {
+        let ScheduledMessage { sender_service: sender, target_service: target, message_type } = message;
+        self.add(sender.as_str(), target, message_type);
+
+        let topic = topics.iter().find(|topic| topic.name == target.as_str());
+        for subscription in topic.into_iter().flat_map(|topic| &topic.subscriptions) {
+            let patterns = &subscription.message_types;
+            if (patterns.is_empty() || patterns.iter().any(|pattern| matches_pattern(pattern, message_type)))
+                && let Ok(subscriber) = subscription.service.parse()
+            {
+                self.add_copy(sender, target, &subscriber, message_type);
+            }
+        }
+    }
+
     fn take_rule(&mut self, name: &ServiceName, topic: Option<&TopicView>) -> AccessRule {
-        let senders = self.0.remove(name).into_iter().flatten();
+        let senders = self.types.remove(name).into_iter().flatten();
         let senders = senders
             .map(|(service, types)| AllowedSender { service, message_types: Some(Vec::from_iter(types)) });
 
@@ -95,16 +144,18 @@ pub(super) async fn run(client: &Client, output: Output, args: &Args) -> Result<
     let names = if args.names.is_empty() { registered_names(client).await? } else { args.names.clone() };
     let topics: Vec<TopicView> = read_all(client, "/api/v1/topics?limit=1000").await?;
 
-    let mut seen = SeenTypes::default();
+    let mut existing = read_rules(client).await?;
+    let rules = existing.iter().map(|(name, rule)| (name.clone(), Arc::new(rule.clone())));
+
+    let mut seen = SeenTypes { types: BTreeMap::new(), rules: AccessRules(rules.collect()) };
     for name in &names {
         add_messages(client, name, args.limit, &mut seen).await?;
     }
     for Schedule { message } in read_all(client, "/api/v1/schedules?limit=1000").await? {
-        seen.add(&message.sender_service, &message.target_service, &message.message_type);
+        seen.add_schedule(&message, &topics);
     }
     add_transactions(client, args.limit, &mut seen).await?;
 
-    let mut existing = read_rules(client).await?;
     let mut rules = BTreeMap::new();
     for name in BTreeSet::from_iter(names) {
         let rule = seen.take_rule(&name, topics.iter().find(|topic| topic.name == name.as_str()));
@@ -192,14 +243,18 @@ async fn add_messages(
     }
 
     let mut known_steps = BTreeSet::new();
-    for message in messages.iter().filter(|message| message.topic.is_none() && !message.id.is_test()) {
+    for message in messages.iter().filter(|message| !message.id.is_test()) {
         let StoredMessage { sender_service: sender, message_type, .. } = message;
-        seen.add(sender, target, message_type);
+        if let Some(topic) = &message.topic {
+            seen.add_copy(sender, topic, target, message_type);
+            continue;
+        }
+        seen.add(sender.as_str(), target, message_type);
 
         if let Some(saga) = &message.saga
             && known_steps.insert((sender, message_type, &saga.step))
         {
-            add_saga(client, sender, saga.id, seen).await?;
+            add_saga(client, sender.as_str(), saga.id, seen).await?;
         }
     }
     Ok(())

@@ -201,7 +201,7 @@ fn summary(backfill: &BackfillView) -> String {
     }
     if *failed > 0 {
         text.push_str(&format!(
-            "; it has missed {failed}, which retention has deleted or a new filter or rule excludes"
+            "; it has missed {failed}, which retention has deleted or a new filter or an access rule excludes"
         ));
     }
     text

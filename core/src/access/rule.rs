@@ -7,9 +7,10 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{AccessMode, AccessRule, AllowedSender, Denial};
+use crate::delivery::DeadReason;
 use crate::error::FieldError;
 use crate::id::ServiceName;
-use crate::message::Template;
+use crate::message::{Record, Status, Template};
 use crate::registry::is_short_text;
 use crate::stats::Recorder;
 
@@ -47,6 +48,37 @@ impl AccessRules {
     #[must_use]
     pub fn limits_senders(&self, target: &ServiceName) -> bool {
         self.0.get(target).is_some_and(|rule| rule.mode == AccessMode::Enforce && rule.senders.is_some())
+    }
+
+    /// Whether an enforced rule of the topic allows this publication. Its copies then need no other rule.
+    #[must_use]
+    pub fn admits_publication(&self, sender: &ServiceName, topic: &ServiceName, message_type: &str) -> bool {
+        self.limits_senders(topic) && self.send_denial(sender, topic, message_type).is_none()
+    }
+
+    /// `None` if the subscriber may get a copy of what the sender has published.
+    #[must_use]
+    pub fn copy_denial(
+        &self,
+        sender: &ServiceName,
+        topic: &ServiceName,
+        subscriber: &ServiceName,
+        message_type: &str,
+    ) -> Option<Denial> {
+        self.send_denial(sender, subscriber, message_type)
+            .filter(|_| !self.admits_publication(sender, topic, message_type))
+    }
+
+    /// `None` if the dead letter may be replayed. A denied copy has never passed the rules, so they apply to
+    /// it again.
+    #[must_use]
+    pub fn replay_denial(&self, record: &Record) -> Option<Denial> {
+        let is_denied = record.status == Status::DeadLetter
+            && record.dead_reason.as_deref() == Some(DeadReason::AccessDenied.as_str());
+        let message = &record.message;
+        let (topic, _) = message.publication().filter(|_| is_denied)?;
+
+        self.copy_denial(&message.sender, topic, &message.target, &message.message_type)
     }
 
     /// `None` if the message of a schedule may be sent.
@@ -171,6 +203,27 @@ mod tests {
         assert!(!may_send(&rules, "shop", "payments"));
         assert!(!may_send(&rules, "shop-2", "payment.refund"));
         assert!(!may_send(&rules, "devops-eu", "anything"));
+    }
+
+    #[test]
+    fn the_rule_of_a_subscriber_decides_unless_an_enforced_rule_of_the_topic_allows_the_publisher() {
+        let name = |text: &str| text.parse::<ServiceName>().unwrap();
+        let mail = json!([{"service": "mail"}]);
+
+        for (topic_rule, is_denied) in [
+            (json!({"subscribers": ["billing"]}), true),
+            (json!({"senders": mail, "mode": "report"}), true),
+            // The publication is older than the rule.
+            (json!({"senders": [{"service": "blog"}]}), true),
+            (json!({"senders": mail}), false),
+        ] {
+            let mut rules = rules(json!({"senders": [{"service": "shop"}]}));
+            rules.0.insert(name("orders"), serde_json::from_value(topic_rule.clone()).unwrap());
+            let denial = |sender| rules.copy_denial(&name(sender), &name("orders"), &name("billing"), "t");
+
+            assert_eq!(denial("mail").is_some(), is_denied, "{topic_rule}");
+            assert_eq!(denial("shop"), None, "{topic_rule}");
+        }
     }
 
     #[test]

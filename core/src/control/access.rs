@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
+use hub_types::cluster::RestrictedSubscription;
 use serde::{Deserialize, Serialize};
 
 use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
 use super::{Formats, Refusal, State, backfills};
-use crate::access::{AccessRule, Denial, Revocation, RevocationKey, check_rule};
+use crate::access::{AccessMode, AccessRule, Denial, Revocation, RevocationKey, check_rule};
 use crate::error::FieldError;
 use crate::id::ServiceName;
-use crate::message::Message;
+use crate::message::{Message, NewMessage};
 use crate::registry::MAX_SERVICES;
 
 const MAX_REVOCATIONS: usize = 100_000;
@@ -44,8 +45,49 @@ pub enum AccessCommand {
 }
 
 impl State {
-    /// `None` if the message may be sent again. While the subscription of a copy lasts, its topic's rule
-    /// decides.
+    /// [`AccessRules::copy_denial`](crate::access::AccessRules::copy_denial). Until the upgrade is finished,
+    /// it only reports.
+    #[must_use]
+    pub fn copy_denial(
+        &self,
+        sender: &ServiceName,
+        topic: &ServiceName,
+        subscriber: &ServiceName,
+        message_type: &str,
+    ) -> Option<Denial> {
+        let denial = self.access.copy_denial(sender, topic, subscriber, message_type)?;
+        Some(if self.formats >= Formats::V0_7 {
+            denial
+        } else {
+            Denial { mode: AccessMode::Report, ..denial }
+        })
+    }
+
+    /// Whether the subscriber's copy of this publication would be a dead letter `access_denied`.
+    #[must_use]
+    pub fn denies_copy(&self, publication: &NewMessage, subscriber: &ServiceName) -> bool {
+        let NewMessage { sender, target, message_type, .. } = publication;
+        self.copy_denial(sender, target, subscriber, message_type).is_some_and(|denial| denial.is_enforced())
+    }
+
+    /// The subscriptions at which the end of the upgrade can turn copies into dead letters: the subscriber
+    /// limits its senders, and the topic does not.
+    #[must_use]
+    pub fn subscriptions_restricted_by_upgrade(&self) -> Vec<RestrictedSubscription> {
+        if self.formats >= Formats::V0_7 {
+            return Vec::new();
+        }
+
+        let open_topics = self.subscriptions.iter().filter(|(topic, _)| !self.access.limits_senders(topic));
+        open_topics
+            .flat_map(|(topic, subscribers)| subscribers.keys().map(move |service| (topic, service)))
+            .filter(|(_, service)| self.access.limits_senders(service))
+            .map(|(topic, service)| RestrictedSubscription { topic: topic.clone(), service: service.clone() })
+            .collect()
+    }
+
+    /// `None` if the message may be sent again. While the subscription of a copy lasts, the rules decide as
+    /// for a new publication.
     #[must_use]
     pub fn resend_denial(&self, original: &Message) -> Option<Denial> {
         let Message { sender, target, message_type, .. } = original;
@@ -56,6 +98,7 @@ impl State {
 
         let entry = if is_subscribed(topic) { topic } else { target };
         let denials = [
+            self.copy_denial(sender, topic, target, message_type),
             self.access.subscriber_denial(target, topic),
             self.access.send_denial(sender, entry, message_type),
         ];

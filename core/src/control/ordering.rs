@@ -26,7 +26,9 @@ impl State {
         if message.ordering_key.is_none() {
             return Vec::new();
         }
-        self.subscribers_where(message, Service::is_strict)
+        self.subscribers_where(message, |service| {
+            service.is_strict() && !self.denies_copy(message, &service.name)
+        })
     }
 
     /// Those of the subscribers that would get a copy of this message for which `is_wanted` holds.

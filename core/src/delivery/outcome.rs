@@ -252,12 +252,21 @@ pub enum DeadReason {
     NoTarget,
     /// A copy of a publication, or the message of a schedule, found its target's backlog full.
     BacklogFull,
+    /// The access rule of a subscriber does not allow the publisher of this copy.
+    AccessDenied,
 }
 
 impl DeadReason {
     /// All reasons.
-    pub const ALL: [Self; 6] =
-        [Self::Gone, Self::Rejected, Self::Exhausted, Self::TooOld, Self::NoTarget, Self::BacklogFull];
+    pub const ALL: [Self; 7] = [
+        Self::Gone,
+        Self::Rejected,
+        Self::Exhausted,
+        Self::TooOld,
+        Self::NoTarget,
+        Self::BacklogFull,
+        Self::AccessDenied,
+    ];
 
     /// The name used in interfaces and in SQL.
     #[must_use]
@@ -269,6 +278,7 @@ impl DeadReason {
             Self::TooOld => "too_old",
             Self::NoTarget => "no_target",
             Self::BacklogFull => "backlog_full",
+            Self::AccessDenied => "access_denied",
         }
     }
 }

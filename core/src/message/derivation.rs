@@ -42,6 +42,7 @@ impl Derivation {
             topic_as_of: _,
             erased_at: _,
             backfill: _,
+            denied: _,
         } = original.extras.as_deref().cloned().unwrap_or_default();
 
         Extras {
@@ -59,6 +60,7 @@ impl Derivation {
             delivery_key: None,
             topic_as_of: None,
             erased_at: None,
+            denied: false,
         }
     }
 }
@@ -175,6 +177,7 @@ mod tests {
             backfill: true,
             ended_saga: Some(SagaId(Uuid::max())),
             delivery_key: Some(Uuid::max()),
+            denied: true,
         };
         Message {
             id: id(1),

@@ -56,6 +56,10 @@ pub struct Extras {
     /// the same one, whichever version has made the message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delivery_key: Option<Uuid>,
+    /// Whether it is a copy that the access rule of its target has not allowed. The store accepts it as the
+    /// dead letter `access_denied`. Needs the formats of 0.7.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub denied: bool,
 }
 
 /// What the message of a saga carries.

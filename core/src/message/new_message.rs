@@ -6,7 +6,9 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{Extras, Message, Status};
+use crate::delivery::DeadReason;
 use crate::id::{MessageId, ServiceName};
+use crate::port::BACKLOG_FULL_ERROR;
 use crate::time::Timestamp;
 use crate::transaction::TransactionId;
 
@@ -92,7 +94,7 @@ impl NewMessage {
     #[must_use]
     pub fn may_start(&self, now: Timestamp) -> bool {
         let is_over = self.expires_at.is_some_and(|end| end <= now) || self.too_old_at <= now;
-        self.hold.is_none() && !is_over && !self.is_scheduled(now)
+        self.hold.is_none() && !self.is_denied() && !is_over && !self.is_scheduled(now)
     }
 
     /// The status that it is stored with, unless its backlog is full.
@@ -134,6 +136,25 @@ impl NewMessage {
         if self.ordering_key.is_some() {
             self.extras_mut().strict = true;
             self.too_old_at = Timestamp::MAX;
+        }
+    }
+
+    /// Whether it is a copy that the access rule of its target has not allowed.
+    #[must_use]
+    pub fn is_denied(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.denied)
+    }
+
+    /// Its reason and its error message, if a store accepts it as a dead letter.
+    #[must_use]
+    pub fn dead_letter_cause(&self) -> (DeadReason, &'static str) {
+        if self.is_denied() {
+            (
+                DeadReason::AccessDenied,
+                "the access rule of its target does not allow its publisher to send this type",
+            )
+        } else {
+            (DeadReason::BacklogFull, BACKLOG_FULL_ERROR)
         }
     }
 

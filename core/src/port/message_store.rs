@@ -116,7 +116,8 @@ pub enum AcceptRefusal {
 /// The error message of a dead letter `backlog_full`.
 pub const BACKLOG_FULL_ERROR: &str = "the backlog of its target was full";
 
-/// How the messages of a batch are accepted.
+/// How the messages of a batch are accepted. A [denied](NewMessage::is_denied) copy is stored as a dead
+/// letter, whatever its target's backlog holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcceptMode {
     /// Each message on its own.

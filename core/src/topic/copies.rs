@@ -43,16 +43,20 @@ impl<'a> Publication<'a> {
             })
             .collect();
 
-        let denials = subscribers
+        let mut denials: Vec<_> = subscribers
             .iter()
             .filter_map(|service| state.access.subscriber_denial(&service.name, &message.target))
             .collect();
         subscribers.retain(|service| !state.access.withholds_copies(&service.name, &message.target));
+        denials.extend(subscribers.iter().filter_map(|service| {
+            state.copy_denial(&message.sender, &message.target, &service.name, &message.message_type)
+        }));
 
         Self { message, state, subscribers, denials }
     }
 
-    /// The subscribers that want it, but that the topic's rule does not allow.
+    /// The subscribers that want it, but that the topic's rule does not allow, or whose own rule does not
+    /// allow its publisher.
     #[must_use]
     pub fn denials(&self) -> &[Denial] {
         &self.denials
@@ -70,12 +74,11 @@ impl<'a> Publication<'a> {
         let template = NewMessage::derive(self.message, Derivation::Copy, now, max_age);
 
         self.subscribers.iter().map(move |subscriber| {
-            let is_held = self.message.ordering_key.is_some()
+            let copy = self.address(template.clone(), subscriber, now);
+            let is_held = copy.ordering_key.is_some()
+                && !copy.is_denied()
                 && self.state.holds_copies(&self.message.target, &subscriber.name);
-            NewMessage {
-                hold: is_held.then_some(HoldKind::Backfill),
-                ..self.address(template.clone(), subscriber, now)
-            }
+            NewMessage { hold: is_held.then_some(HoldKind::Backfill), ..copy }
         })
     }
 
@@ -102,6 +105,13 @@ impl<'a> Publication<'a> {
         ))
     }
 
+    /// `None` if the subscriber's own rule allows its copy, or has no say.
+    #[must_use]
+    pub fn copy_denial(&self, subscriber: &ServiceName) -> Option<Denial> {
+        let Message { sender, target, message_type, .. } = self.message;
+        self.state.copy_denial(sender, target, subscriber, message_type)
+    }
+
     /// Gives a copy what depends on its subscriber.
     fn address(&self, mut copy: NewMessage, subscriber: &Service, now: Timestamp) -> NewMessage {
         copy.id = copy_id(self.message.id, self.message.created_at, subscriber.name.as_str());
@@ -110,7 +120,10 @@ impl<'a> Publication<'a> {
         if let Some(max_age) = subscriber.max_age() {
             copy.too_old_at = now.plus(max_age);
         }
-        if subscriber.is_strict() {
+        // A denied copy is never strict: its publisher could block the subscriber's ordering keys.
+        if self.copy_denial(&subscriber.name).is_some_and(|denial| denial.is_enforced()) {
+            copy.extras_mut().denied = true;
+        } else if subscriber.is_strict() {
             copy.make_strict();
         }
         copy

@@ -1,8 +1,11 @@
-//! The requests that operate the cluster.
+//! The requests that operate the cluster, and what an upgrade changes.
 
-use serde::Serialize;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
 
 use crate::enums::Group;
+use crate::id::ServiceName;
 
 /// Which node to drain.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -24,4 +27,22 @@ pub struct TransferInput {
     /// The new leader; default: the best other voter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
+}
+
+/// A subscription whose service has an enforced rule for senders, while its topic has none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RestrictedSubscription {
+    /// The topic.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub topic: ServiceName,
+    /// The subscriber.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub service: ServiceName,
+}
+
+impl fmt::Display for RestrictedSubscription {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} subscribes to {}", self.service, self.topic)
+    }
 }

@@ -88,7 +88,7 @@ enums! {
     /// Why the hub gave up on a message.
     DeadReason {
         Gone = "gone", Rejected = "rejected", Exhausted = "exhausted", TooOld = "too_old",
-        NoTarget = "no_target", BacklogFull = "backlog_full",
+        NoTarget = "no_target", BacklogFull = "backlog_full", AccessDenied = "access_denied",
     }
 
     /// What a message or a saga waits for.

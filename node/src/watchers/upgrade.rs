@@ -38,6 +38,7 @@ pub(crate) fn watch(context: &NodeContext, groups: &Groups) {
     context.tasks.clone().spawn_once(TASK, |_| async move {
         let mut formats = state.borrow().formats;
         let mut keeps_dead_letters = false;
+        let mut needed_operator = false;
         loop {
             let found = state.borrow_and_update().clone();
             if found.formats != formats {
@@ -49,7 +50,17 @@ pub(crate) fn watch(context: &NodeContext, groups: &Groups) {
             }
             keeps_dead_letters = found.keeps_dead_letters;
 
-            if *automatic.borrow_and_update() && can_finish(&found) {
+            let is_due = *automatic.borrow_and_update() && can_finish(&found);
+            let needs_operator = is_due && !found.subscriptions_restricted_by_upgrade().is_empty();
+            if needs_operator && !needed_operator {
+                warn!(
+                    "the upgrade does not finish by itself, because access rules would begin to deny copies of \
+                     topics: see `message-hub cluster upgrade`"
+                );
+            }
+            needed_operator = needs_operator;
+
+            if is_due && !needs_operator {
                 let command = Command::FinishUpgrade(Formats::NEWEST);
                 let proposal = Submitted { request: context.ids.request_id(), command };
                 if let Err(error) = control.propose(proposal, context.clock.instant() + PROPOSE_TIMEOUT).await

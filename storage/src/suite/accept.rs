@@ -361,6 +361,36 @@ pub(super) async fn a_full_backlog_makes_a_dead_letter_if_asked(harness: &Harnes
     Ok(())
 }
 
+pub(super) async fn a_denied_copy_is_a_dead_letter_until_its_replay(harness: &Harness) -> CaseResult {
+    harness.send(0..MAX_BACKLOG, "full").await?;
+    let mut copies = vec![harness.message(100, "sender", "full")?, harness.message(101, "sender", "free")?];
+    for copy in &mut copies {
+        copy.extras_mut().denied = true;
+    }
+
+    for mode in [AcceptMode::DeadLetterIfFull, AcceptMode::Always] {
+        let results = harness.accept_all(copies.clone(), mode).await?;
+        ensure!(results.iter().all(Result::is_ok), "a copy was refused: {results:?}");
+    }
+    for copy in &copies {
+        let record = harness.get(copy.id).await?;
+        ensure_eq!(
+            (record.status, record.dead_reason.as_deref()),
+            (Status::DeadLetter, Some("access_denied")),
+            "its state"
+        );
+    }
+    let backlog = harness.backlog("free").await?;
+    ensure_eq!((backlog.depth, backlog.dead_letters, backlog.accepted_total), (0, 1, 1), "counters");
+    ensure!(harness.take("free", 1).await?.is_empty(), "it was handed out");
+
+    for copy in &copies {
+        harness.store.replay(copy.id, harness.deadline()).await?;
+    }
+    ensure_eq!(harness.take("free", 1).await?.len(), 1, "messages after its replay");
+    Ok(())
+}
+
 pub(super) async fn a_full_backlog_takes_the_messages_of_sagas(harness: &Harness) -> CaseResult {
     harness.send(0..MAX_BACKLOG, "full").await?;
     let message = harness.message(100, "sender", "full")?;

@@ -50,6 +50,7 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
         extras: Some(Arc::new(Extras {
             keep_reply: true,
             strict: false,
+            denied: false,
             replaces: None,
             topic_as_of: Some(now.as_millis()),
             backfill: true,

@@ -204,6 +204,7 @@ pub fn cases() -> Vec<Case> {
         leases::a_nack_needs_the_current_lease,
         leases::the_listener_hears_of_due_and_ended_messages,
         accept::a_full_backlog_makes_a_dead_letter_if_asked,
+        accept::a_denied_copy_is_a_dead_letter_until_its_replay,
         accept::a_full_backlog_takes_the_messages_of_sagas,
         leases::a_message_that_expires_under_a_lease_may_have_arrived,
         order::only_the_head_of_a_key_is_claimed,

@@ -61,6 +61,10 @@ impl Admission<'_> {
             )));
         }
         for subscriber in state.subscribers_where(message, |service| excessive.contains_key(&service.name)) {
+            if state.denies_copy(message, subscriber) {
+                let cause = format!("the access rule of the subscriber {subscriber} denies its copy");
+                return Ok(Some(dead_letters_full(subscriber, &cause)));
+            }
             if status.overdue.contains(subscriber)
                 || self.backlog_refusal(subscriber, message, backlogs).await?.is_some()
             {

@@ -199,7 +199,8 @@ pub(super) async fn resume(
 ///
 /// The nodes then also write formats that only their new version can read, so no node can go back to the
 /// previous version. A cluster that has kept all dead letters since version 0.1 begins to delete old ones
-/// seven days later. Has no effect if the upgrade is already finished.
+/// seven days later. Look at `upgrade.restricted_subscriptions` in `GET /cluster` first. Has no effect if the
+/// upgrade is already finished.
 #[utoipa::path(
     post,
     path = "/api/v1/cluster/upgrade/finish",

@@ -37,7 +37,10 @@ pub(super) async fn status(
     if let Some(own) = cluster.nodes.iter_mut().find(|node| node.id == cluster.node_id) {
         own.troubles = hub.cluster.readiness().troubles();
     }
-    Ok(Json(cluster.into()))
+
+    let mut view = ClusterView::from(cluster);
+    view.upgrade.restricted_subscriptions = hub.view.current().subscriptions_restricted_by_upgrade();
+    Ok(Json(view))
 }
 
 /// Check whether a node can be stopped

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hub_core::control::Formats;
 use hub_core::port::{CatchUp, CheckStatus, ClusterStatus, GroupStatus, NodeStatus, StoreStatus, Trouble};
 use hub_core::time::Timestamp;
+use hub_types::cluster::RestrictedSubscription;
 use serde::Serialize;
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -82,6 +83,10 @@ pub struct UpgradeView {
     /// that, even if the two versions are the same.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_dead_letters: bool,
+    /// Present until the upgrade to 0.7 is finished. From then on, a copy for one of these subscriptions is a
+    /// dead letter if the rule of its service does not allow the publisher.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub restricted_subscriptions: Vec<RestrictedSubscription>,
 }
 
 impl UpgradeView {
@@ -93,6 +98,7 @@ impl UpgradeView {
             next_oldest_version: version,
             outdated_nodes: Vec::new(),
             keeps_dead_letters: false,
+            restricted_subscriptions: Vec::new(),
         }
     }
 
@@ -104,6 +110,7 @@ impl UpgradeView {
             next_oldest_version: next.min_version(),
             outdated_nodes: outdated.map(|node| node.id.0).collect(),
             keeps_dead_letters: status.keeps_dead_letters,
+            restricted_subscriptions: Vec::new(),
         }
     }
 }

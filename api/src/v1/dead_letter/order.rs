@@ -3,18 +3,15 @@
 
 use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
-use hub_core::id::MessageId;
 use hub_core::job::{JobCursor, JobSpec, scan};
-use hub_core::message::Status;
-use hub_core::port::{Consistency, DeadLetterOutcome};
+use hub_core::message::{Record, Status};
+use hub_core::port::DeadLetterOutcome;
 use hub_types::enums::OutOfOrder;
 
-use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::job::{COUNT_TIMEOUT, PAGE_SIZE};
-use crate::v1::message::find;
 
 const CONSEQUENCE: &str = "would arrive after newer messages of its ordering key";
 const JOB_CHOICE: &str = "Nothing was replayed. Set `out_of_order` (--out-of-order) to `send` to replay such \
@@ -23,13 +20,11 @@ const JOB_CHOICE: &str = "Nothing was replayed. Set `out_of_order` (--out-of-ord
 /// Replays one dead letter.
 pub(super) async fn replay(
     hub: &Hub,
-    caller: &Caller,
-    id: MessageId,
+    record: &Record,
     choice: Option<OutOfOrder>,
 ) -> Result<DeadLetterOutcome, Problem> {
-    let deadline = hub.deadline();
+    let (id, deadline) = (record.message.id, hub.deadline());
     if choice != Some(OutOfOrder::Send) {
-        let record = find(hub, caller, id, Consistency::Linearizable, deadline).await?;
         // It could become a dead letter before the write, and would be replayed unchecked.
         if record.status != Status::DeadLetter {
             return Ok(DeadLetterOutcome::Conflict(record.status));

@@ -260,7 +260,7 @@ class CountsView(TypedDict):
 
 
 DeadReason: TypeAlias = Literal[
-    'gone', 'rejected', 'exhausted', 'too_old', 'no_target', 'backlog_full'
+    'gone', 'rejected', 'exhausted', 'too_old', 'no_target', 'backlog_full', 'access_denied'
 ]
 
 

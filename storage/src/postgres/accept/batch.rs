@@ -47,7 +47,7 @@ pub(super) struct PendingRow {
     pub(super) message: NewMessage,
     pub(super) flow: FlowKey,
     pub(super) mode: AcceptMode,
-    /// Whether it is written as a dead letter, because its backlog is full.
+    /// Whether it is written as a dead letter, because it is a denied copy, or its backlog is full.
     pub(super) is_dead_letter: bool,
     /// The lease of the claim written with the message, if a slot was free.
     pub(super) lease: Option<Duration>,
@@ -125,9 +125,9 @@ impl Batch {
                     rows.push(PendingRow {
                         position,
                         flow: FlowKey::from(&message),
+                        is_dead_letter: message.is_denied(),
                         message,
                         mode: unit.mode,
-                        is_dead_letter: false,
                         lease: None,
                         publish_grace: None,
                         outcome: None,

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::delivery::{Claim, DeadReason};
+use hub_core::delivery::Claim;
 use hub_core::id::ServiceName;
 use hub_core::message::NewMessage;
 use hub_core::port::{AcceptMode, BacklogLimits, Claimed, StoreError};
@@ -81,7 +81,9 @@ async fn enforce_backlog_limits(inner: &Inner, batch: &mut Batch, deadline: Inst
 
     let mut open = Vec::new();
     let mut arrivals: HashMap<&ServiceName, Arrivals> = HashMap::new();
-    for (at, row) in batch.rows.iter().enumerate().filter(|(_, row)| row.outcome.is_none()) {
+    for (at, row) in
+        batch.rows.iter().enumerate().filter(|(_, row)| row.outcome.is_none() && !row.is_dead_letter)
+    {
         let message = &row.message;
         let own = inner.rooms.admit(message, row.flow, *limits, scheduled_limit, now);
         let own =
@@ -374,7 +376,7 @@ fn publish_dead_letters(inner: &Inner, batch: &Batch) {
         outbox.publish_dead_letters(vec![DeadLetterNotice {
             id: message.id,
             target: message.target.clone(),
-            reason: DeadReason::BacklogFull,
+            reason: message.dead_letter_cause().0,
         }]);
     }
 }

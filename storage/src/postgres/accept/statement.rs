@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::sync::LazyLock;
 use std::time::Instant;
 
-use hub_core::port::BACKLOG_FULL_ERROR;
 use sqlx::PgConnection;
 use uuid::Uuid;
 
@@ -16,7 +15,7 @@ use crate::postgres::tables::{PgQuery, array};
 use crate::postgres::{Ports, clock_offset, row, text};
 
 static INSERT: LazyLock<String> = LazyLock::new(|| {
-    let first_array = 12;
+    let first_array = 13;
     format!(
         include_str!("../sql/insert.sql"),
         message_arrays = messages::COLUMNS.arrays(first_array),
@@ -34,6 +33,7 @@ fn insert_query(rows: &[&PendingRow], ports: &Ports, shard: i64) -> PgQuery {
         .iter()
         .map(|row| HoldRow::new(row.message.hold.as_ref(), row.message.extras.as_deref()))
         .collect();
+    let cause = |row: &PendingRow| row.is_dead_letter.then(|| row.message.dead_letter_cause());
     let now = ports.clock.moment();
     let query = sqlx::query(INSERT.as_str())
         .bind(ports.node.0.cast_signed())
@@ -46,7 +46,8 @@ fn insert_query(rows: &[&PendingRow], ports: &Ports, shard: i64) -> PgQuery {
         .bind(array(rows, |row| row.lease.map(row::millis)))
         .bind(array(rows, |row| row.publish_grace.map(row::millis)))
         .bind(array(&message_rows, MessageRow::may_have_invalid_jsonb))
-        .bind(array(rows, |row| row.is_dead_letter.then_some(BACKLOG_FULL_ERROR)));
+        .bind(array(rows, |row| cause(row).map(|(reason, _)| reason.as_str())))
+        .bind(array(rows, |row| cause(row).map(|(_, error)| error)));
     let query = messages::bind(query, &message_rows);
     held::bind(query, &hold_rows)
 }

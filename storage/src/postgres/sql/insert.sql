@@ -3,7 +3,7 @@
 -- All times are given in the cluster's time. The database decides when a message is due and when it ends, so it stores these
 -- times by its own clock, which is `clock_offset` ahead. $3 is the true date, and $4 how far the cluster's time is ahead of it, in
 -- milliseconds. The database's clock counts as right if it is less than a second off.
--- A message with a `backlog_error` is stored as the dead letter `backlog_full`.
+-- A message with a `dead_reason` is stored as a dead letter.
 WITH moment AS MATERIALIZED (
     SELECT n.now, (CASE WHEN abs(hub_millis(n.now) - $3::int8) < 1000 THEN 0 ELSE hub_millis(n.now) - $3::int8 END - $4::int8)
         * interval '1 millisecond' AS clock_offset
@@ -11,14 +11,14 @@ WITH moment AS MATERIALIZED (
 ),
 input AS MATERIALIZED (
     SELECT u.caller, u.key, u.fingerprint, u.lease, u.publish,
-           u.risky_metadata, u.backlog_error, u.ordinal, {message_values}, {hold_values},
+           u.risky_metadata, u.dead_reason, u.dead_error, u.ordinal, {message_values}, {hold_values},
            num_nonnulls(u.transaction_id, u.check_path, u.backfill_topic) > 0 AS held,
-           num_nonnulls(u.transaction_id, u.check_path, u.backfill_topic, u.backlog_error) = 0 AS open,
+           num_nonnulls(u.transaction_id, u.check_path, u.backfill_topic, u.dead_reason) = 0 AS open,
            octet_length(u.content) + coalesce(octet_length(u.metadata_text), 0) AS bytes
-    FROM unnest($5::text[], $6::text[], $7::bytea[], $8::int8[], $9::int8[], $10::bool[], $11::text[],
+    FROM unnest($5::text[], $6::text[], $7::bytea[], $8::int8[], $9::int8[], $10::bool[], $11::text[], $12::text[],
                 {message_arrays}, {hold_arrays}) WITH ORDINALITY
-         AS u(caller, key, fingerprint, lease, publish, risky_metadata, backlog_error, {message_columns}, {hold_columns},
-              ordinal)
+         AS u(caller, key, fingerprint, lease, publish, risky_metadata, dead_reason, dead_error, {message_columns},
+              {hold_columns}, ordinal)
 ),
 -- Sorted by key, so that two statements never deadlock.
 keyed AS (
@@ -37,7 +37,7 @@ stored AS (
     INSERT INTO messages ({message_columns}, metadata, status, processed_at, dead_reason, error_message)
     SELECT {message_columns}, CASE WHEN f.risky_metadata THEN hub_jsonb(f.metadata_text) ELSE f.metadata_text::jsonb END,
         CASE WHEN f.held THEN 'held' WHEN f.open THEN 'pending' ELSE 'dead_letter' END,
-        CASE WHEN f.backlog_error IS NOT NULL THEN m.now END, CASE WHEN f.backlog_error IS NOT NULL THEN 'backlog_full' END, f.backlog_error
+        CASE WHEN f.dead_reason IS NOT NULL THEN m.now END, f.dead_reason, f.dead_error
     FROM fresh f CROSS JOIN moment m ORDER BY f.ordinal
     ON CONFLICT (id) DO NOTHING
     RETURNING id, target_service, status, processed_at
@@ -73,7 +73,7 @@ held_back AS (
 counted AS (
     INSERT INTO backlog AS b (target, slot, depth, bytes, in_flight, accepted_total, dead_letters, touched_at)
     SELECT f.target_service, $2::int8, count(*) FILTER (WHERE f.open), coalesce(sum(f.bytes) FILTER (WHERE f.open), 0),
-        count(f.lease), count(*), count(f.backlog_error), max(m.now)
+        count(f.lease), count(*), count(f.dead_reason), max(m.now)
     FROM fresh f CROSS JOIN moment m
     WHERE (f.id IN (SELECT s.id FROM stored s)) IS TRUE
     GROUP BY f.target_service

@@ -3,10 +3,9 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, RequestId};
 use hub_core::message::{HoldKind, NewMessage, Status};
-use hub_core::port::{AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, BacklogLimits, BacklogSize};
+use hub_core::port::{AcceptRefusal, Accepted, BacklogLimits, BacklogSize};
 use hub_core::time::Timestamp;
 
 use super::applier::Applier;
@@ -70,14 +69,19 @@ impl Applier<'_> {
                 trimmed.contains(&message.id).then(|| Ok(accepted(message, message.created_at, false)))
             })
             .or_else(|| self.check_new(message, limits, BacklogSize::default()).map(Err));
+        let is_dead_letter = match &result {
+            None => message.is_denied(),
+            Some(Err(AcceptRefusal::BacklogFull { .. })) => dead_letter_if_full || message.is_denied(),
+            Some(_) => false,
+        };
         match result {
+            _ if is_dead_letter => {
+                self.effects.record_rejected(self.node, &item);
+                Ok(self.accept_as_dead_letter(item))
+            }
             None => {
                 self.effects.record_inserted(self.node, &item);
                 Ok(self.accept(item))
-            }
-            Some(Err(AcceptRefusal::BacklogFull { .. })) if dead_letter_if_full => {
-                self.effects.record_rejected(self.node, &item);
-                Ok(self.accept_as_dead_letter(item))
             }
             Some(result) => {
                 self.effects.record_rejected(self.node, &item);
@@ -188,15 +192,15 @@ impl Applier<'_> {
         response
     }
 
-    /// Stores a message for which its target's backlog has no room.
+    /// Stores a denied copy, or a message for which its target's backlog has no room.
     fn accept_as_dead_letter(&mut self, item: Item) -> Accepted {
         let message = &item.message;
         let seq = self.machine.next_seq;
         self.machine.next_seq += 1;
         self.store_key(message, seq);
         let status = Status::DeadLetter;
-        let dead_reason = Some(DeadReason::BacklogFull.as_str().into());
-        let error = Some(BACKLOG_FULL_ERROR.into());
+        let (reason, error) = message.dead_letter_cause();
+        let (dead_reason, error) = (Some(reason.as_str().into()), Some(error.into()));
         let state = MessageState { status, dead_reason, error, ..MessageState::new(message, item.flow) };
         let update = RowUpdate {
             status,

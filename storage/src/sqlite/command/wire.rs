@@ -142,6 +142,8 @@ enum DeadReasonV1 {
     NoTarget,
     /// Since version 0.3.
     BacklogFull,
+    /// Since version 0.7.
+    AccessDenied,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -387,6 +389,7 @@ impl OutcomeV1 {
                 DeadReason::TooOld => DeadReasonV1::TooOld,
                 DeadReason::NoTarget => DeadReasonV1::NoTarget,
                 DeadReason::BacklogFull => DeadReasonV1::BacklogFull,
+                DeadReason::AccessDenied => DeadReasonV1::AccessDenied,
             }),
             SettleOutcome::Expired => Self::Expired,
             SettleOutcome::Released => Self::Released,
@@ -407,6 +410,7 @@ impl OutcomeV1 {
                 DeadReasonV1::TooOld => DeadReason::TooOld,
                 DeadReasonV1::NoTarget => DeadReason::NoTarget,
                 DeadReasonV1::BacklogFull => DeadReason::BacklogFull,
+                DeadReasonV1::AccessDenied => DeadReason::AccessDenied,
             }),
             Self::Expired => SettleOutcome::Expired,
             Self::Released => SettleOutcome::Released,

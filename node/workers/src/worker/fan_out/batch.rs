@@ -7,7 +7,7 @@ use hub_core::control::State;
 use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::ServiceName;
 use hub_core::message::{NewMessage, Status};
-use hub_core::port::{AcceptMode, BACKLOG_FULL_ERROR, Claimed, StoreError, Take};
+use hub_core::port::{AcceptMode, Claimed, StoreError, Take};
 use hub_core::topic::{Publication, misdirection};
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -183,35 +183,32 @@ impl BatchRunner<'_> {
         self.write_copies(topic, copies).await
     }
 
-    /// Stores copies durably, in one write, and reports those that a full backlog has made dead letters.
+    /// Stores copies durably, in one write, and reports those that have become dead letters.
     async fn write_copies(&self, topic: &ServiceName, copies: Vec<NewMessage>) -> Result<(), StoreError> {
         if copies.is_empty() {
             return Ok(());
         }
 
         let Ports { stats, store, .. } = self.ports;
-        let subscribers: Vec<ServiceName> = copies.iter().map(|copy| copy.target.clone()).collect();
-        let count = subscribers.len();
+        let subscribers: Vec<_> =
+            copies.iter().map(|copy| (copy.target.clone(), copy.dead_letter_cause())).collect();
         let results =
             stats.store_and_count(&**store, copies, AcceptMode::DeadLetterIfFull, self.deadline()).await?;
 
-        let mut backlog_full = 0;
-        for (service, result) in subscribers.into_iter().zip(results) {
+        let mut accepted = 0;
+        for ((service, (reason, error)), result) in subscribers.into_iter().zip(results) {
             let refused =
                 |refusal| StoreError::Unknown(format!("the copy for {service} was refused: {refusal}"));
-            if result.map_err(refused)?.status == Status::DeadLetter {
-                backlog_full += 1;
-                let error = Some(BACKLOG_FULL_ERROR.into());
-                // The receiver outlives this sender.
-                let _ = self.dead.send(DeadLetterEvent {
-                    service,
-                    reason: DeadReason::BacklogFull,
-                    count: 1,
-                    error,
-                });
+            if result.map_err(refused)?.status != Status::DeadLetter {
+                accepted += 1;
+                continue;
             }
+
+            self.metrics.dead_lettered(topic, reason);
+            // The receiver outlives this sender.
+            let _ = self.dead.send(DeadLetterEvent { service, reason, count: 1, error: Some(error.into()) });
         }
-        self.metrics.copied(topic, count - backlog_full, backlog_full);
+        self.metrics.copied(topic, accepted);
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! Metrics of the fan-out.
 
+use hub_core::delivery::DeadReason;
 use hub_core::id::ServiceName;
 use prometheus::{IntCounterVec, Opts, Registry};
 
@@ -26,7 +27,7 @@ impl Metrics {
         let copies = IntCounterVec::new(
             Opts::new(
                 "hub_topic_copies_total",
-                "Copies stored for subscribers, by topic and result: accepted or backlog_full",
+                "Copies stored for subscribers, by topic and result: accepted, backlog_full or access_denied",
             ),
             &["topic", "result"],
         )?;
@@ -40,9 +41,17 @@ impl Metrics {
         self.publications.with_label_values(&[self.labels.label(topic), result]).inc();
     }
 
-    pub(super) fn copied(&self, topic: &ServiceName, accepted: usize, backlog_full: usize) {
+    pub(super) fn copied(&self, topic: &ServiceName, accepted: u64) {
         let topic = self.labels.label(topic);
-        self.copies.with_label_values(&[topic, "accepted"]).inc_by(accepted as u64);
-        self.copies.with_label_values(&[topic, "backlog_full"]).inc_by(backlog_full as u64);
+        self.copies.with_label_values(&[topic, "accepted"]).inc_by(accepted);
+
+        // A rate misses the first increase of a series that does not begin at zero.
+        for reason in [DeadReason::BacklogFull, DeadReason::AccessDenied] {
+            self.copies.with_label_values(&[topic, reason.as_str()]).inc_by(0);
+        }
+    }
+
+    pub(super) fn dead_lettered(&self, topic: &ServiceName, reason: DeadReason) {
+        self.copies.with_label_values(&[self.labels.label(topic), reason.as_str()]).inc();
     }
 }

@@ -2,7 +2,8 @@
 
 use std::time::Instant;
 
-use hub_core::control::State;
+use hub_core::access::AccessRule;
+use hub_core::control::{Formats, State};
 use hub_core::id::{MessageId, SagaId};
 use hub_core::job::JobId;
 use hub_core::message::{Extras, Filter, NewMessage, Priority, Record, SagaExtras, Status};
@@ -10,7 +11,7 @@ use hub_core::origin::{SagaOrigin, SagaPhase};
 use hub_core::port::{
     BacklogLimits, CancelOutcome, Committed, Leadership, ProposeError, ReadError, Submitted,
 };
-use hub_core::registry::{DeliveryMode, Service};
+use hub_core::registry::{DeliveryMode, KeyOrdering, Service};
 use hub_core::stats::Recorder;
 use hub_core::topic::{Backfill, BackfillPhase, Subscription, copies_of};
 use hub_storage::sqlite;
@@ -393,6 +394,55 @@ async fn a_full_subscriber_gets_a_dead_letter_and_delays_no_other() {
     let states: Vec<_> = copies.iter().map(|copy| (copy.status, copy.dead_reason.as_deref())).collect();
     assert_eq!(states, [(Status::Pending, None), (Status::DeadLetter, Some("backlog_full"))]);
     assert_eq!(harness.counter("hub_topic_copies_total", "backlog_full"), 1.0);
+}
+
+impl Harness {
+    /// Lets nobody send to this service.
+    fn close(&self, service: &str, formats: Formats) {
+        let rule = AccessRule { senders: Some(Vec::new()), ..AccessRule::default() };
+        self.change(|state| {
+            state.formats = formats;
+            state.access.0.insert(service.parse().unwrap(), Arc::new(rule));
+        });
+    }
+}
+
+#[tokio::test]
+async fn a_copy_that_the_rule_of_its_subscriber_denies_is_a_dead_letter_once_the_upgrade_is_finished() {
+    for (formats, expected, counted) in [
+        (Formats::V0_6, (Status::Pending, None), 0.0),
+        (Formats::V0_7, (Status::DeadLetter, Some("access_denied")), 1.0),
+    ] {
+        let harness = Harness::new(BacklogLimits::NONE).await;
+        harness.subscribe("closed");
+        harness.subscribe("open");
+        harness.close("closed", formats);
+
+        let id = harness.publish().await;
+        harness.run_batch().await;
+
+        let copies = harness.copies(id).await;
+        let states: Vec<_> = copies.iter().map(|copy| (copy.status, copy.dead_reason.as_deref())).collect();
+        assert_eq!(states, [expected, (Status::Pending, None)]);
+        assert_eq!(harness.counter("hub_topic_copies_total", "access_denied"), counted);
+    }
+}
+
+#[tokio::test]
+async fn a_denied_copy_is_neither_held_for_a_backfill_nor_in_the_way_of_a_strict_key() {
+    let harness = Harness::new(BacklogLimits::NONE).await;
+    let mut subscriber = service("new", &[]);
+    subscriber.delivery.ordering = KeyOrdering::Strict;
+    harness.subscribe_with(subscriber, Subscription::default());
+    harness.set_backfill_phase(BackfillPhase::Holding);
+    harness.close("new", Formats::V0_7);
+
+    let id = harness.publish_keyed().await;
+    harness.run_batch().await;
+
+    let copy = harness.copies(id).await.remove(0);
+    assert_eq!(copy.status, Status::DeadLetter);
+    assert!(!copy.message.extras.unwrap().strict);
 }
 
 #[tokio::test]

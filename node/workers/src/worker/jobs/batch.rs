@@ -1,6 +1,6 @@
 //! Applies a job's action to a batch of messages, in a few calls of the store.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Instant;
 
 use futures::{StreamExt, stream};
@@ -60,7 +60,10 @@ impl BatchRunner<'_> {
     async fn apply_action(&self, ids: &[MessageId], results: &mut Results) -> Result<(), StoreError> {
         let store = &self.ports.store;
         let outcomes = match self.job.spec.action {
-            Action::Replay => item_outcomes(store.replay_many(ids, self.deadline).await, dead_letter_outcome),
+            Action::Replay => {
+                self.replay(ids, results).await;
+                return Ok(());
+            }
             Action::Discard => {
                 item_outcomes(store.discard_many(ids, self.deadline).await, dead_letter_outcome)
             }
@@ -71,6 +74,28 @@ impl BatchRunner<'_> {
         };
         results.extend(ids.iter().copied().zip(outcomes));
         Ok(())
+    }
+
+    /// Replays the dead letters, except the denied copies that the rules still do not allow.
+    async fn replay(&self, ids: &[MessageId], results: &mut Results) {
+        let Ports { store, stats, .. } = self.ports;
+        let rules = self.ports.state.borrow().access.clone();
+
+        if !rules.0.is_empty() {
+            let records = store.get_many(ids, Consistency::Stale, self.deadline).await;
+            for (&id, record) in ids.iter().zip(records) {
+                let denial = record.map(|record| rules.replay_denial(&record?));
+                let refusal = denial.map(|denial| enforce(denial, stats).err().map(|_| ItemOutcome::Failed));
+                results.extend(refusal.transpose().map(|result| (id, result)));
+            }
+        }
+
+        let allowed: Vec<MessageId> = ids.iter().copied().filter(|id| !results.contains_key(id)).collect();
+        if !allowed.is_empty() {
+            let outcomes =
+                item_outcomes(store.replay_many(&allowed, self.deadline).await, dead_letter_outcome);
+            results.extend(allowed.into_iter().zip(outcomes));
+        }
     }
 
     /// Erases the message with each id, or else the saga.
@@ -115,6 +140,9 @@ impl BatchRunner<'_> {
             return Ok(());
         }
 
+        let denied: HashSet<MessageId> =
+            sources.iter().zip(&copies).filter(|(_, copy)| copy.is_denied()).map(|(id, _)| *id).collect();
+
         // The page has reserved room in the backlog.
         let write = ports.stats.store_and_count(&*ports.store, copies, AcceptMode::Always, self.deadline);
         let mut copied = Vec::new();
@@ -126,7 +154,8 @@ impl BatchRunner<'_> {
         }
 
         ports.backfills.record_copies(&copied, subscriber, self.deadline).await?;
-        results.extend(copied.into_iter().map(|id| (id, Ok(ItemOutcome::Done))));
+        let outcome = |id| if denied.contains(&id) { ItemOutcome::Failed } else { ItemOutcome::Done };
+        results.extend(copied.into_iter().map(|id| (id, Ok(outcome(id)))));
         Ok(())
     }
 
@@ -143,9 +172,14 @@ impl BatchRunner<'_> {
         }
 
         let max_age = *ports.max_age.get();
-        let copy =
-            Publication::new(&record.message, &ports.state.borrow()).backfill_copy(subscriber, now, max_age);
-        copy.ok_or(ItemOutcome::Failed)
+        let state = ports.state.borrow();
+        let publication = Publication::new(&record.message, &state);
+        let copy = publication.backfill_copy(subscriber, now, max_age).ok_or(ItemOutcome::Failed)?;
+
+        if let Some(denial) = publication.copy_denial(subscriber) {
+            ports.stats.count_denial(&denial);
+        }
+        Ok(copy)
     }
 
     /// Sends messages again as new ones. The store accepts each only once for each job.
