@@ -4,7 +4,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::arg_parsers::{self, is_comment};
-use crate::yaml::{self, Parsed};
+use crate::yaml::{self, Parsed, Schema};
 use crate::{Failure, output};
 
 /// The definition in a file, or in standard input for `-`, as JSON.
@@ -48,7 +48,7 @@ fn parse(text: &str) -> Result<Parsed<String>, String> {
         return Ok(Parsed { value: json.get().to_owned(), warnings: Vec::new() });
     }
 
-    let Parsed { value: documents, warnings } = yaml::parse::<Value>(text, |_| false)?;
+    let Parsed { value: documents, warnings } = yaml::parse::<Value>(text, Schema::ANY)?;
     match documents.as_slice() {
         [document] if document.is_object() => Ok(Parsed { value: document.to_string(), warnings }),
         [] | [_] => Err("must have entries such as `name: value`, in YAML or in JSON".to_owned()),
@@ -80,6 +80,8 @@ mod tests {
             ("# nothing yet\n", "it is empty"),
             ("# An order\n\n{\"pivot\": tru}", "line 3"),
             ("{\n\"steps\": [] // none\n}", "line 2 has a comment"),
+            ("on_end:\n  context: 1.10", "on_end.context: YAML reads 1.10 as the number 1.1"),
+            ("from_hub:\n- body: {version: 1.10}", "from_hub.0.body.version: YAML reads"),
             ("steps: []\n---\nsteps: []", "2 YAML documents"),
             ("steps:\n- content: !include body.json", "line 2: tags"),
         ] {

@@ -13,11 +13,16 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use super::{Fields, secrets};
-use crate::yaml::{self, Parsed};
+use crate::yaml::{self, Parsed, Schema};
 
 /// The most bytes of a manifest. An export with all the schedules that a cluster takes has about a tenth of
 /// that.
 pub(super) const MAX_BYTES: usize = 1 << 30;
+
+const SCHEMA: Schema = Schema {
+    is_secret: secrets::is_secret,
+    is_free_form: |keys| keys.iter().any(|key| matches!(*key, "content" | "metadata")),
+};
 
 #[derive(Debug, Default, PartialEq, Serialize)]
 pub(super) struct Manifest {
@@ -60,7 +65,7 @@ pub(super) struct SubscriptionFilters {
 impl Manifest {
     /// Reads a manifest, and checks what does not depend on the cluster.
     pub(super) fn parse(text: &str) -> Result<Parsed<Self>, String> {
-        let Parsed { value: documents, warnings } = yaml::parse(text, secrets::is_secret)?;
+        let Parsed { value: documents, warnings } = yaml::parse(text, SCHEMA)?;
 
         let mut manifest = Self::default();
         for document in documents {

@@ -1,5 +1,5 @@
-//! Reads YAML as its author meant it. Where YAML would silently make something else of a value, the file is
-//! refused, or gets a warning.
+//! Reads YAML as its author wrote it. Where YAML would silently make something else of a value, the file is
+//! refused.
 
 mod lines;
 mod numbers;
@@ -27,13 +27,26 @@ pub(crate) struct Parsed<T> {
     pub(crate) warnings: Vec<String>,
 }
 
-/// The documents that are not empty. `is_secret` says under which keys the tags `!env` and `!file` are
-/// understood.
+/// What a kind of file has under the keys that lead to a value.
+#[derive(Clone, Copy)]
+pub(crate) struct Schema {
+    /// Whether the tags `!env` and `!file` are understood there.
+    pub(crate) is_secret: fn(&[&str]) -> bool,
+    /// Whether any value may stand there, so that no later check would notice one that YAML has changed.
+    pub(crate) is_free_form: fn(&[&str]) -> bool,
+}
+
+impl Schema {
+    /// Without secrets, and with free-form values anywhere.
+    pub(crate) const ANY: Self = Self { is_secret: |_| false, is_free_form: |_| true };
+}
+
+/// The documents that are not empty.
 pub(crate) fn parse<T: DeserializeOwned + Serialize>(
     text: &str,
-    is_secret: fn(&[&str]) -> bool,
+    schema: Schema,
 ) -> Result<Parsed<Vec<T>>, String> {
-    let scan::ScanResult { unusual_numbers, mut warnings } = scan::scan(text, is_secret)?;
+    let scan::ScanResult { unusual_numbers, warnings } = scan::scan(text, schema)?;
     let documents: Vec<T> = deserialize(text)?;
 
     // Only the parser knows which of these end up as numbers, and where their aliases go. So it reads them
@@ -41,7 +54,7 @@ pub(crate) fn parse<T: DeserializeOwned + Serialize>(
     if !unusual_numbers.is_empty() {
         let as_written: Vec<T> = deserialize(&numbers::in_quotes(text, &unusual_numbers))?;
         for (read, written) in documents.iter().zip(&as_written) {
-            numbers::check(&json!(read), &json!(written), &mut Vec::new(), &mut warnings)?;
+            numbers::check(&json!(read), &json!(written), &mut Vec::new(), schema)?;
         }
     }
     Ok(Parsed { value: documents, warnings })

@@ -1,12 +1,11 @@
-//! Codes that YAML takes for numbers, such as `+15550100`. They matter in content and metadata, where no type
-//! says what is meant.
+//! Codes that YAML takes for numbers, such as `+15550100` and `1.10`. They matter in free-form values, where
+//! no type says what is meant.
 
 use std::ops::Range;
 
 use serde_json::{Number, Value};
 
-/// The fewest digits of a phone number.
-const MIN_PHONE_DIGITS: usize = 7;
+use super::Schema;
 
 /// Whether an unquoted value may be a number that JSON spells differently.
 pub(super) fn is_unusual(written: &str) -> bool {
@@ -31,7 +30,7 @@ pub(super) fn check(
     read: &Value,
     written: &Value,
     path: &mut Vec<String>,
-    warnings: &mut Vec<String>,
+    schema: Schema,
 ) -> Result<(), String> {
     let children: Vec<_> = match (read, written) {
         (Value::Object(read), Value::Object(written)) => read
@@ -44,38 +43,22 @@ pub(super) fn check(
             items.map(|(index, (read, written))| (index.to_string(), read, written)).collect()
         }
         (Value::Number(number), Value::String(written))
-            if path.iter().any(|key| key == "content" || key == "metadata") =>
+            if !is_clearly_number(written)
+                && (schema.is_free_form)(&path.iter().map(String::as_str).collect::<Vec<_>>()) =>
         {
-            return check_number(number, written, &path.join("."), warnings);
+            return Err(format!(
+                "{}: YAML reads {written} as the number {number}: write \"{written}\" for the text, or {number} for the number",
+                path.join(".")
+            ));
         }
         _ => return Ok(()),
     };
 
     for (key, read, written) in children {
         path.push(key);
-        check(read, written, path, warnings)?;
+        check(read, written, path, schema)?;
         path.pop();
     }
-    Ok(())
-}
-
-fn check_number(
-    number: &Number,
-    written: &str,
-    place: &str,
-    warnings: &mut Vec<String>,
-) -> Result<(), String> {
-    if is_clearly_number(written) {
-        return Ok(());
-    }
-
-    let advice = format!(
-        "{place}: YAML reads {written} as the number {number}: write \"{written}\" for the text, or {number} for the number"
-    );
-    if is_probably_code(written) {
-        return Err(advice);
-    }
-    warnings.push(advice);
     Ok(())
 }
 
@@ -88,15 +71,6 @@ fn is_clearly_number(written: &str) -> bool {
     });
     let is_scientific = unsigned.contains(['e', 'E']) && unsigned.contains(['.', '+', '-']);
     is_grouped || is_scientific
-}
-
-/// `+15550100`, `2026_01`, `01.10`, and more digits than a number keeps.
-fn is_probably_code(written: &str) -> bool {
-    let is_phone =
-        written.strip_prefix('+').is_some_and(|rest| is_digits(rest) && rest.len() >= MIN_PHONE_DIGITS);
-    let has_leading_zero = matches!(written.as_bytes(), [b'0', b'0'..=b'9', ..]);
-
-    is_phone || has_leading_zero || written.contains('_') || is_digits(written)
 }
 
 fn is_digits(text: &str) -> bool {

@@ -1,12 +1,12 @@
-//! Finds what is lost once YAML has become values: tags, the spelling of numbers, and text that was taken for
-//! a comment.
+//! Finds what is lost once YAML has become values: tags, the spelling of numbers, and text that was cut at a
+//! `#` or a comma.
 
 use std::borrow::Cow;
 use std::ops::Range;
 
 use serde_saphyr::granit_parser::{Event, Parser, Span, Tag};
 
-use super::numbers;
+use super::{Schema, numbers};
 
 const STANDARD_TAG_PREFIX: &str = "tag:yaml.org,2002:";
 const STANDARD_TAGS: &[&str] = &[
@@ -45,15 +45,15 @@ struct MappingKey<'a> {
     span: Span,
 }
 
-/// Refuses a tag that the parser would drop. Stops at a syntax error, which the parser reports.
-pub(super) fn scan(text: &str, is_secret: fn(&[&str]) -> bool) -> Result<ScanResult, String> {
+/// Refuses a tag or text that the parser would drop. Stops at a syntax error, which the parser reports.
+pub(super) fn scan(text: &str, schema: Schema) -> Result<ScanResult, String> {
     let mut findings = ScanResult::default();
     let mut parents = Vec::new();
 
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
         if let Some(tag) = event.tag()
             && !is_standard(tag)
-            && !(is_secret_source(tag) && is_secret(&keys(&parents)))
+            && !(is_secret_source(tag) && (schema.is_secret)(&keys(&parents)))
         {
             // The tag is not named: it may be a password that begins with `!`.
             return Err(format!(
@@ -72,11 +72,19 @@ pub(super) fn scan(text: &str, is_secret: fn(&[&str]) -> bool) -> Result<ScanRes
             Event::Alias { .. } => end_node(&mut parents, Cow::Borrowed(""), span),
             Event::Scalar { value, style, tag, .. } => {
                 match parents.last() {
-                    Some(Parent::Mapping(None)) => {}
+                    Some(Parent::Mapping(None)) => {
+                        if lacks_colon(text, span) && (schema.is_free_form)(&keys(&parents)) {
+                            return Err(format!(
+                                "line {}: an entry between {{ and }} has no colon. If a comma belongs to a value, put that in quotes",
+                                span.start.line()
+                            ));
+                        }
+                    }
                     parent => {
                         findings.check_variable(&value, span);
                         if style.is_plain() && tag.is_none() {
-                            findings.check_unquoted(text, span, parent);
+                            findings.note_number(text, span);
+                            check_comment(text, span, parent)?;
                         }
                     }
                 }
@@ -96,27 +104,43 @@ impl ScanResult {
         }
     }
 
-    fn check_unquoted(&mut self, text: &str, span: Span, parent: Option<&Parent<'_>>) {
-        let Some(bytes) = span.byte_range() else { return };
-        if text.get(bytes.clone()).is_some_and(numbers::is_unusual) {
-            self.unusual_numbers.push(bytes);
-        }
-
-        // `Order #5` ends before the sign, and `channel: #alerts` has no value at all.
-        let is_cut = |span: &Span, gap: &str| {
-            let rest = span.end.byte_offset().and_then(|end| text.get(end..)?.strip_prefix(gap));
-            rest.is_some_and(|rest| rest.starts_with(char::is_alphanumeric)).then(|| span.end.line())
-        };
-        let line = match parent {
-            Some(Parent::Mapping(Some(key))) if span.is_empty() || span.slice(text) == Some(":") => {
-                is_cut(&key.span, ": #")
-            }
-            _ => is_cut(&span, " #"),
-        };
-        self.warnings.extend(line.map(|line| {
-            format!("line {line}: # begins a comment. If it belongs to the value, put that in quotes; if not, add a space after it")
-        }));
+    fn note_number(&mut self, text: &str, span: Span) {
+        let is_unusual = |bytes: &Range<usize>| text.get(bytes.clone()).is_some_and(numbers::is_unusual);
+        self.unusual_numbers.extend(span.byte_range().filter(is_unusual));
     }
+}
+
+/// Refuses an unquoted value that may go on in its comment: `Order #5` ends before the sign, and neither
+/// `channel: #alerts` nor `- #alerts` has a value at all.
+fn check_comment(text: &str, value: Span, parent: Option<&Parent<'_>>) -> Result<(), String> {
+    let (span, rest) = match parent {
+        Some(Parent::Mapping(Some(key))) if value.is_empty() || value.slice(text) == Some(":") => {
+            (key.span, after(text, key.span).strip_prefix(": #"))
+        }
+        // The parser puts an empty item at the end of its line.
+        Some(Parent::Sequence) if value.is_empty() => {
+            let before = value.start.byte_offset().and_then(|end| text.get(..end)?.rsplit('\n').next());
+            (value, before.and_then(|line| line.trim_start().strip_prefix("- #")))
+        }
+        _ => (value, after(text, value).strip_prefix(" #")),
+    };
+
+    if rest.is_some_and(|rest| rest.starts_with(char::is_alphanumeric)) {
+        return Err(format!(
+            "line {}: # begins a comment. If it belongs to the value, put that in quotes; if not, add a space after it",
+            span.end.line()
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a key stands alone, as `world` does in `{title: Hello, world}`.
+fn lacks_colon(text: &str, key: Span) -> bool {
+    after(text, key).trim_start().starts_with([',', '}'])
+}
+
+fn after(text: &str, span: Span) -> &str {
+    span.end.byte_offset().and_then(|end| text.get(end..)).unwrap_or_default()
 }
 
 /// In a mapping, keys and values take turns.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::*;
 
 fn read(text: &str) -> Result<Parsed<Vec<Value>>, String> {
-    parse(text, |_| false)
+    parse(text, Schema::ANY)
 }
 
 #[test]
@@ -27,7 +27,9 @@ fn a_tag_is_refused_instead_of_dropped() {
 
 #[test]
 fn a_code_is_not_taken_for_a_number() {
-    for code in ["+15550100", "2026_01", "2026_001", "01.10", &"1234567890".repeat(5)] {
+    for code in
+        ["+15550100", "2026_01", "2026_001", "01.10", "1.10", "+5", "0x1F", "12e3", &"1234567890".repeat(5)]
+    {
         for text in ["content: {ä: [CODE]}", "shared: &code CODE\r\ncontent:\r\n  ä:\r\n  - *code\r\n"] {
             let error = read(&text.replace("CODE", code)).unwrap_err();
             assert!(error.starts_with("content.ä.0: ") && error.contains(&format!("\"{code}\"")), "{error}");
@@ -37,20 +39,17 @@ fn a_code_is_not_taken_for_a_number() {
 }
 
 #[test]
-fn a_number_that_may_be_text_stays_a_number_with_a_warning() {
-    for (written, number) in
-        [("+5", json!(5)), ("0x1F", json!(31)), ("1.10", json!(1.1)), ("12e3", json!(12e3))]
-    {
-        let Parsed { value, warnings } = read(&format!("metadata: {{a: {written}}}")).unwrap();
-        assert_eq!(value, [json!({"metadata": {"a": number}})]);
-        assert!(warnings.len() == 1 && warnings[0].starts_with("metadata.a: "), "{warnings:?}");
-    }
+fn a_number_may_have_any_spelling_where_a_type_is_known() {
+    let schema = Schema { is_free_form: |keys| keys.contains(&"content"), ..Schema::ANY };
+
+    assert_eq!(parse::<Value>("rate: 0.50", schema).unwrap().value, [json!({"rate": 0.5})]);
+    assert!(parse::<Value>("content: {rate: 0.50}", schema).is_err());
 }
 
 #[test]
 fn what_is_clear_gets_no_warning() {
     let text = "\
-timeout_ms: 3_0000 # a setting is a number
+timeout_ms: 30_000 # half a minute
 content: #its fields
   numbers: [-1_000_000, 1.5, 2.0, 2.5e-7, 1e+21]
   texts: [2026-01-01, 10.0.0.1, 007, a#b, 'a #b', $5, '${name}']
@@ -64,20 +63,32 @@ content: #its fields
 }
 
 #[test]
-fn a_variable_and_text_that_became_a_comment_get_a_warning() {
-    for (value, cause) in [
-        ("eu-${REGION}", "variables"),
-        ("'${REGION:-eu}'", "variables"),
-        ("Bearer $API_KEY", "variables"),
-        ("Order #5", "# begins"),
-        ("#alerts", "# begins"),
-    ] {
-        let warnings = read(&format!("a: 1\nb: {value}\nc: 1")).unwrap().warnings;
-        assert!(
-            warnings.len() == 1 && warnings[0].starts_with(&format!("line 2: {cause}")),
-            "{value}: {warnings:?}"
-        );
+fn a_variable_stays_as_written_with_a_warning() {
+    for written in ["eu-${REGION}", "${REGION:-eu}", "Bearer $API_KEY"] {
+        let Parsed { value, warnings } = read(&format!("a: 1\nb: {written}")).unwrap();
+
+        assert_eq!(value[0]["b"], written);
+        assert!(warnings.len() == 1 && warnings[0].starts_with("line 2: variables"), "{warnings:?}");
     }
+}
+
+#[test]
+fn text_that_would_be_cut_is_refused_with_its_line() {
+    for (value, cause) in [
+        (" Order #5", "line 2: # begins"),
+        (" #alerts", "line 2: # begins"),
+        ("\n  - Köln\n  - #alerts", "line 4: # begins"),
+        (" {title: Hello, world}", "line 2: an entry between"),
+        (" {title: Hello, world , n: 1}", "line 2: an entry between"),
+    ] {
+        for line_end in ["\n", "\r\n"] {
+            let error = read(&format!("ä: 1\nb:{value}\nc: 1").replace('\n', line_end)).unwrap_err();
+            assert!(error.starts_with(cause), "{value}: {error}");
+        }
+    }
+
+    let kept = read("- 'Order #5' # one\n- #two\n  a: {title: 'Hello, world', b: }\n- # three\n").unwrap();
+    assert_eq!(kept.value, [json!(["Order #5", {"a": {"title": "Hello, world", "b": null}}, null])]);
 }
 
 #[test]
