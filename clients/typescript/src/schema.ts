@@ -3084,7 +3084,7 @@ export interface components {
     };
     /** @description A target's response to a message with `keep_reply`. */
     ReplyView: {
-      /** @description The body: JSON if it parses, or else a string. Absent if it was longer than 64 KiB, incomplete or not text. */
+      /** @description The body: JSON if it parses, or else a string. Under a content type other than JSON, only an object or an array counts as JSON. Absent if it was longer than 64 KiB, incomplete or not text. */
       body?: unknown;
       /**
        * Format: int32

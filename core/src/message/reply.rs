@@ -7,17 +7,30 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::{Attempt, Limits, Record, Status};
 use crate::delivery::AttemptOutcome;
-use crate::json;
+use crate::json::{self, RootKind};
 
 /// The longest reply, in bytes.
 pub const MAX_REPLY_BYTES: usize = 64 << 10;
 
 /// A whole response body as a reply; `None` if it is too long, or not a text that every store keeps
 /// unchanged.
+///
+/// No store keeps the content type, so a text that would pass for a JSON value is kept as a JSON string.
 #[must_use]
-pub fn reply_text(body: &[u8]) -> Option<Arc<str>> {
+pub fn reply_text(body: &[u8], content_type: Option<&[u8]>) -> Option<Arc<str>> {
     let text = str::from_utf8(body).ok()?;
-    (text.len() <= MAX_REPLY_BYTES && !text.contains('\0')).then(|| text.into())
+    let is_text =
+        content_type.is_some_and(|name| !name.windows(4).any(|part| part.eq_ignore_ascii_case(b"json")));
+    let text: Arc<str> =
+        if is_text && is_json_scalar(text) { to_raw_value(text).ok()?.get().into() } else { text.into() };
+
+    (text.len() <= MAX_REPLY_BYTES && !text.contains('\0')).then_some(text)
+}
+
+/// Whether a text such as `12e45` or `true` is also JSON. An object or an array is JSON under any content
+/// type, because Go, Flask and PHP label them as text by default.
+fn is_json_scalar(text: &str) -> bool {
+    json::scan(text, Limits::default().max_depth).is_ok_and(|shape| shape.root == RootKind::Scalar)
 }
 
 impl Record {
@@ -44,7 +57,16 @@ impl Attempt {
             AttemptOutcome::Failed => response.len() >= Self::MAX_RESPONSE_BYTES,
             _ => self.error_class.as_deref() == Some(Self::REPLY_CUT),
         };
-        if is_cut { None } else { as_json(response) }
+        // A consumer rejects a message with a reason, which is text.
+        let is_reason = self.outcome == AttemptOutcome::Rejected && self.http_status.is_none();
+
+        if is_cut {
+            None
+        } else if is_reason && is_json_scalar(response) {
+            to_raw_value(response).ok()
+        } else {
+            as_json(response)
+        }
     }
 }
 
@@ -59,12 +81,14 @@ fn as_json(text: &str) -> Option<Box<RawValue>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::id::NodeId;
+    use crate::time::Timestamp;
 
     #[test]
     fn a_reply_is_text_of_at_most_64_kib() {
-        assert_eq!(reply_text(&[b'a'; 65_536]).map(|text| text.len()), Some(65_536));
+        assert_eq!(reply_text(&[b'a'; 65_536], None).map(|text| text.len()), Some(65_536));
         for cut in [&[b'a'; 65_537][..], b"a\0b", b"\xff"] {
-            assert_eq!(reply_text(cut), None);
+            assert_eq!(reply_text(cut, None), None);
         }
     }
 
@@ -81,5 +105,40 @@ mod tests {
         ] {
             assert_eq!(as_json(body).unwrap().get(), shown);
         }
+    }
+
+    #[test]
+    fn a_text_is_not_taken_for_a_number_or_another_scalar() {
+        for (body, content_type, shown) in [
+            ("12e45", Some("text/plain"), r#""12e45""#),
+            ("null", Some("text/html; charset=utf-8"), r#""null""#),
+            (r#""Ada""#, Some("text/plain"), r#""\"Ada\"""#),
+            ("done", Some("text/plain"), r#""done""#),
+            (r#"{"n":1}"#, Some("text/plain"), r#"{"n":1}"#),
+            ("12e45", Some("application/JSON"), "12e45"),
+            ("7", Some("application/problem+json"), "7"),
+            ("7", None, "7"),
+        ] {
+            let kept = reply_text(body.as_bytes(), content_type.map(str::as_bytes)).unwrap();
+            assert_eq!(as_json(&kept).unwrap().get(), shown, "{body} as {content_type:?}");
+        }
+    }
+
+    #[test]
+    fn the_reason_of_a_consumer_is_text() {
+        let rejection = |http_status| Attempt {
+            number: 1,
+            node: NodeId(0),
+            instance: None,
+            started_at: Timestamp::EPOCH,
+            duration_ms: 0,
+            outcome: AttemptOutcome::Rejected,
+            http_status,
+            error_class: None,
+            response: Some("404".into()),
+        };
+
+        assert_eq!(rejection(None).reply_body().unwrap().get(), r#""404""#);
+        assert_eq!(rejection(Some(422)).reply_body().unwrap().get(), "404");
     }
 }

@@ -250,8 +250,8 @@ pub struct AttemptView {
 pub struct ReplyView {
     /// The HTTP status. A consumer's ack counts as 200, and its rejection as 422.
     pub status: u16,
-    /// The body: JSON if it parses, or else a string. Absent if it was longer than 64 KiB, incomplete or not
-    /// text.
+    /// The body: JSON if it parses, or else a string. Under a content type other than JSON, only an object or
+    /// an array counts as JSON. Absent if it was longer than 64 KiB, incomplete or not text.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Value>))]
     pub body: Option<Box<RawValue>>,

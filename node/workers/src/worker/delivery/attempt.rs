@@ -443,7 +443,10 @@ impl AttemptRunner {
     ) -> Settlement {
         let is_whole =
             |full: &&FullResponse| claimed.message.keeps_reply() && full.body_end == BodyEnd::Complete;
-        let reply = result.as_ref().ok().filter(is_whole).and_then(|full| reply_text(&full.response.body));
+        let reply =
+            result.as_ref().ok().filter(is_whole).and_then(|full| {
+                reply_text(&full.response.body, full.content_type.as_ref().map(AsRef::as_ref))
+            });
         let result = result.map(|full| full.response);
         let Moment { time: now, date } = self.shared.clock.moment();
         let snooze = result.as_ref().ok().and_then(|response| self.requested_snooze(claimed, response));

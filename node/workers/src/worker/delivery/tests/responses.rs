@@ -178,6 +178,15 @@ async fn attempt_with_reply(parts: Vec<Vec<u8>>) -> Attempt {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_plain_text_reply_that_looks_like_a_number_is_kept_as_a_string() {
+    let response = b"HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ncontent-length: 5\r\n\r\n12e45";
+
+    let attempt = attempt_with_reply(vec![response.to_vec()]).await;
+
+    assert_eq!(attempt.response.as_deref(), Some(r#""12e45""#));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reply_is_kept_whole_or_not_at_all() {
     let head = |status: u16, length: usize| {
         format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n").into_bytes()
