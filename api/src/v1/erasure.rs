@@ -6,13 +6,14 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use hub_core::access::Scope;
+use hub_core::control;
 use hub_core::erasure::{Eraser, ErasureReport};
 use hub_core::error::code;
 use hub_core::id::{MessageId, SagaId};
 use hub_core::job::Exclusion;
 use hub_core::message::Status;
 use hub_core::port::{Consistency, StoreError};
-use hub_core::saga::{Refused, Sagas};
+use hub_core::saga::Refused;
 use hub_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -114,7 +115,7 @@ async fn erase_message(
             return Err(refuse(exclusion).message_status(record.status.as_str()));
         }
 
-        let eraser = eraser(&hub, &state.sagas);
+        let eraser = eraser(&hub, &state);
         Ok(hub.store_call(eraser.deadline, eraser.erase_with_related(&record)).await?)
     };
     let report = change.audited(&hub, "message.erase", id, work).await?;
@@ -152,7 +153,7 @@ async fn erase_saga(
             return Err(Problem::new(code::SAGA_CONFLICT, detail));
         }
 
-        let eraser = eraser(&hub, &state.sagas);
+        let eraser = eraser(&hub, &state);
         let report = hub.store_call(eraser.deadline, eraser.erase_saga(id)).await?;
         Ok(report.ok_or(Refused::Missing)?)
     };
@@ -178,11 +179,12 @@ async fn authorize(hub: &Hub, change: &ChangeRequest, params: Params, body: Body
     change.require_path_only(hub, params, body).await
 }
 
-fn eraser<'a>(hub: &'a Hub, sagas: &'a Sagas) -> Eraser<'a> {
+fn eraser<'a>(hub: &'a Hub, state: &'a control::State) -> Eraser<'a> {
     Eraser {
         store: &*hub.store,
         control: &*hub.control,
-        sagas,
+        sagas: &state.sagas,
+        formats: state.formats,
         cache: &*hub.cache,
         now: hub.clock.now(),
         deadline: hub.deadline(),

@@ -303,3 +303,15 @@ async fn a_damaged_message_is_reported_by_jobs_and_is_not_taken_for_erased() {
     let report = erase(&harness, format!("messages/{earlier}")).await.expect(200).json();
     assert_eq!(report["resends_searched_to"], json!(damaged.time()), "it may be a resend");
 }
+
+#[tokio::test]
+async fn an_erasure_removes_the_ordering_key() {
+    let harness = harness().await;
+    let fields = json!({"target_service": "stock", "ordering_key": "account-42"});
+    let id = send(&harness, fields, Status::Delivered).await;
+    assert!(get(&harness, format!("messages/{id}")).await.text().contains("account-42"));
+
+    erase(&harness, format!("messages/{id}")).await.expect(200);
+
+    assert!(!get(&harness, format!("messages/{id}")).await.text().contains("account-42"));
+}

@@ -345,7 +345,7 @@ impl MessageStore for FakeStore {
         let mut erase = |id| {
             let record = records.get_mut(&id)?;
             if record.status.is_final() {
-                record.erase(erasure.at);
+                record.erase(erasure.at, erasure.removes_ordering_keys);
             }
             Some(record.status)
         };

@@ -13,7 +13,7 @@ use crate::{Exit, Failure, Output, output};
 #[command(
     override_usage = "message-hub messages erase [OPTIONS] <ID>
        message-hub messages erase [OPTIONS] --correlation-id <ID>",
-    after_help = "Content, metadata and responses go; the record stays. A publication is erased with its copies, and the \
+    after_help = "Content, metadata, ordering key and responses go; the record stays. A publication is erased with its copies, and the \
         message of a saga with that whole saga. Exit code 6 if something keeps its content because it has not ended.",
     mut_arg("error", |arg| arg.hide(true)),
     mut_arg("http_status", |arg| arg.hide(true))

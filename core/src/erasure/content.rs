@@ -33,9 +33,10 @@ impl Message {
     }
 
     /// Removes its content, its metadata, and the replies and signals that its saga has passed on.
-    pub fn erase(&mut self, at: Timestamp) {
+    pub fn erase(&mut self, at: Timestamp, removes_ordering_key: bool) {
         self.content = ERASED_CONTENT.into();
         self.metadata = None;
+        self.ordering_key.take_if(|_| removes_ordering_key);
         self.extras = Some(Arc::new(Extras::erased(self.extras.as_deref(), at)));
     }
 }
@@ -43,8 +44,8 @@ impl Message {
 impl Record {
     /// Erases the message and the target's responses. The record of a fan-out stays, because it leads to the
     /// copies.
-    pub fn erase(&mut self, at: Timestamp) {
-        self.message.erase(at);
+    pub fn erase(&mut self, at: Timestamp, removes_ordering_key: bool) {
+        self.message.erase(at, removes_ordering_key);
 
         for attempt in self.attempts.iter_mut().filter(|attempt| !attempt.is_fan_out()) {
             attempt.response = None;

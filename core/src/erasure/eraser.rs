@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 use super::resends::find_resends;
-use crate::control::{ArchiveRow, Command, Reply, SagaCommand};
+use crate::control::{ArchiveRow, Command, Formats, Reply, SagaCommand};
 use crate::id::{MessageId, RequestId, SagaId};
 use crate::message::{Filter, Record, Status};
 use crate::port::{Consistency, Erasure, MessageStore, Replicator, SharedCache, StoreError, Submitted};
@@ -40,6 +40,8 @@ pub struct Eraser<'a> {
     pub control: &'a dyn Replicator<Command, Reply>,
     /// The sagas in the control state, which must be newer than the messages to erase.
     pub sagas: &'a Sagas,
+    /// The formats that the cluster writes.
+    pub formats: Formats,
     /// The shared cache.
     pub cache: &'a dyn SharedCache,
     /// The time that the records show.
@@ -76,7 +78,7 @@ impl Eraser<'_> {
     /// # Errors
     /// The store has failed.
     pub async fn erase_messages(&self, messages: Vec<MessageId>) -> Result<ErasureReport, StoreError> {
-        self.write(Erasure { messages, saga: None, at: self.now }).await
+        self.write(messages, None).await
     }
 
     /// Erases a saga and its messages. `None` if no such saga has ended.
@@ -97,7 +99,7 @@ impl Eraser<'_> {
         // has it.
         let messages = saga.moves().map(|one| one.message).chain(saga.end_message_id()).collect();
         let row = ArchiveRow::for_saga(&saga).into_iter().next();
-        let report = self.write(Erasure { messages, saga: row, at: self.now }).await?;
+        let report = self.write(messages, row).await?;
 
         if self.sagas.get(id).is_some() {
             let command = Command::Saga(SagaCommand::Erase { id, at: self.now });
@@ -169,8 +171,13 @@ impl Eraser<'_> {
         }
     }
 
-    async fn write(&self, erasure: Erasure) -> Result<ErasureReport, StoreError> {
-        let ids = erasure.messages.clone();
+    async fn write(
+        &self,
+        ids: Vec<MessageId>,
+        saga: Option<ArchiveRow>,
+    ) -> Result<ErasureReport, StoreError> {
+        let removes_ordering_keys = self.formats >= Formats::V0_7;
+        let erasure = Erasure { messages: ids.clone(), saga, at: self.now, removes_ordering_keys };
         let statuses = self.store.erase(erasure, self.deadline).await?;
 
         let mut report = ErasureReport::default();

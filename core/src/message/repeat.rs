@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn a_content_of_null_does_not_repeat_an_erased_one() {
         let mut first = Record { status: Status::Delivered, ..stored(&json!({"content": 1})) };
-        first.erase(at(5));
+        first.erase(at(5), true);
 
         assert!(!sent(10, &json!({})).repeats(&first));
     }

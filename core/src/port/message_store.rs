@@ -217,6 +217,8 @@ pub struct Erasure {
     pub saga: Option<ArchiveRow>,
     /// The time that the messages show, unless they were erased before.
     pub at: Timestamp,
+    /// Whether the messages lose their ordering keys. Needs the formats of 0.7.
+    pub removes_ordering_keys: bool,
 }
 
 /// Where messages are kept. Every method reports everything that it does; [`StoreError`] says what is certain
@@ -374,8 +376,8 @@ pub trait MessageStore: Send + Sync + 'static {
         outcomes
     }
 
-    /// Does what [`Record::erase`] does, in one write, and removes the correlation ids. Returns the state of
-    /// each message, in order; `None` if there is no such message.
+    /// Does what [`Record::erase`] does, in one write, and removes the correlation ids. A key lock stays
+    /// until it ends. Returns the state of each message, in order; `None` if there is no such message.
     async fn erase(&self, erasure: Erasure, deadline: Instant) -> Result<Vec<Option<Status>>, StoreError>;
 
     /// The first `limit` rows of the archive whose ids are not below `from`, by id. Sees every write

@@ -80,7 +80,7 @@ impl Saga {
 }
 
 /// Keeps the end messages of a saga key in order. It is a hash, because the sender may use the key itself to
-/// order other messages, and because an erasure leaves ordering keys.
+/// order other messages.
 fn end_ordering_key(key: &str) -> String {
     format!("saga:{}", Uuid::from_bytes(hash_parts(&["saga end order", key])).simple())
 }

@@ -13,7 +13,8 @@ use super::{record, settle};
 
 /// Keeps the response of an attempt for which [`is_fan_out`](hub_core::message::Attempt::is_fan_out) holds.
 pub(super) const ERASE: &str = "WITH erased AS (UPDATE messages m \
-      SET content = $3::text::json, metadata = NULL, metadata_text = NULL, correlation_id = NULL, extras = u.extras, flow = 0 \
+      SET content = $3::text::json, metadata = NULL, metadata_text = NULL, correlation_id = NULL, extras = u.extras, flow = 0, \
+      ordering_key = CASE WHEN NOT $7::bool THEN m.ordering_key END \
       FROM unnest($1::uuid[], $2::text[]) AS u(id, extras) WHERE m.id = ANY (ARRAY[u.id])), \
      responses AS (UPDATE attempts a SET response = NULL FROM unnest($1::uuid[]) AS u(id) WHERE a.id = ANY (ARRAY[u.id]) \
       AND a.response IS NOT NULL AND NOT (a.outcome = 'delivered' AND a.node <> 0 AND a.instance IS NULL)) \
@@ -43,6 +44,7 @@ pub(super) async fn erase(
             .bind(saga.map(|row| row.id))
             .bind(saga.map(|row| row.ended_at.as_millis()))
             .bind(saga.map(|row| row.record.clone()))
+            .bind(erasure.removes_ordering_keys)
     };
     settle::execute_with_retry(inner, "erasing content", deadline, &mut false, query).await?;
 

@@ -41,7 +41,7 @@ impl Harness {
         Ok([dead, behind])
     }
 
-    async fn sweep_after(&self, time: Duration) -> CaseResult {
+    pub(super) async fn sweep_after(&self, time: Duration) -> CaseResult {
         self.advance(time).await?;
         Ok(self.store.sweep(&|_| true, MAX_AGE, 10, self.deadline()).await.map(drop)?)
     }
@@ -54,7 +54,7 @@ impl Harness {
     }
 
     /// Returns a message whose first attempt has acked during the second, and the message behind it.
-    async fn ack_late(&self) -> Result<[MessageId; 2], Failure> {
+    pub(super) async fn ack_late(&self) -> Result<[MessageId; 2], Failure> {
         let head = self.send_keyed(1, "a").await?;
         self.take_one(TARGET).await?;
         self.advance(LEASE).await?;

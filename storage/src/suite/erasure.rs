@@ -9,12 +9,14 @@ use hub_core::message::{Filter, Fingerprint, IdempotencyKey, NewMessage, Status}
 use hub_core::port::Erasure;
 use uuid::Uuid;
 
-use super::fixtures::message_id;
+use super::fixtures::{LEASE, message_id};
+use super::order::TARGET;
 use super::{CaseResult, Failure, Harness, ensure, ensure_eq};
 
 impl Harness {
     async fn erase(&self, ids: &[MessageId]) -> Result<Vec<Option<Status>>, Failure> {
-        let erasure = Erasure { messages: ids.to_vec(), saga: None, at: self.now() };
+        let erasure =
+            Erasure { messages: ids.to_vec(), saga: None, at: self.now(), removes_ordering_keys: true };
         Ok(self.store.erase(erasure, self.deadline()).await?)
     }
 }
@@ -43,7 +45,7 @@ pub(super) async fn removes_content_metadata_and_responses_and_keeps_the_record(
     ensure_eq!(harness.erase(&[id]).await?, [Some(Status::Delivered)], "states");
 
     let erased = harness.get(id).await?;
-    expected.erase(harness.now());
+    expected.erase(harness.now(), true);
     ensure_eq!(erased, expected, "the record");
     ensure_eq!((&*erased.message.content, &erased.message.metadata), ("null", &None), "content and metadata");
     ensure!(erased.attempts.iter().all(|attempt| attempt.response.is_none()), "a response stays");
@@ -81,6 +83,35 @@ pub(super) async fn leaves_open_messages_and_dead_letters(harness: &Harness) -> 
     Ok(())
 }
 
+pub(super) async fn removes_the_ordering_key_only_with_the_formats_of_0_7(harness: &Harness) -> CaseResult {
+    let ended = harness.send_keyed(1, "a").await?;
+    let open = [harness.send_keyed(2, "a").await?, harness.send_keyed(3, "a").await?];
+    harness.deliver(&harness.claim_one(TARGET).await?).await?;
+
+    let old = Erasure { messages: vec![ended], saga: None, at: harness.now(), removes_ordering_keys: false };
+    harness.store.erase(old, harness.deadline()).await?;
+    ensure_eq!(harness.get(ended).await?.message.ordering_key, Some("a".into()), "as in 0.6");
+
+    harness.erase(&[ended, open[0]]).await?;
+    ensure_eq!(harness.get(ended).await?.message.ordering_key, None, "after a repeat");
+    ensure_eq!(harness.key_list("a").await?, open, "the open messages of the key");
+    ensure_eq!(harness.take_one(TARGET).await?.message.ordering_key, Some("a".into()), "the next head");
+    Ok(())
+}
+
+pub(super) async fn does_not_free_a_key_that_waits_for_the_holder_of_the_message(
+    harness: &Harness,
+) -> CaseResult {
+    let [head, behind] = harness.ack_late().await?;
+
+    harness.erase(&[head]).await?;
+
+    ensure_eq!(harness.take(TARGET, 5).await?, [], "taken under the holder's lease");
+    harness.sweep_after(LEASE).await?;
+    ensure_eq!(harness.take_one(TARGET).await?.message.id, behind, "the next head");
+    Ok(())
+}
+
 pub(super) async fn keeps_the_record_of_a_fan_out(harness: &Harness) -> CaseResult {
     let id = harness.send_one("orders").await?;
     harness.deliver(&harness.claim_one("orders").await?).await?;
@@ -102,7 +133,12 @@ pub(super) async fn an_erased_saga_stays_erased_when_it_is_archived_again(harnes
     archive(vec![row(1, "other"), row(2, "private"), row(4, "other")]).await?;
 
     for number in [2, 3] {
-        let erasure = Erasure { messages: Vec::new(), saga: Some(row(number, "erased")), at: harness.now() };
+        let erasure = Erasure {
+            messages: Vec::new(),
+            saga: Some(row(number, "erased")),
+            at: harness.now(),
+            removes_ordering_keys: true,
+        };
         harness.store.erase(erasure, harness.deadline()).await?;
     }
     archive(vec![row(2, "private"), row(3, "private")]).await?;

@@ -295,6 +295,8 @@ pub fn cases() -> Vec<Case> {
         erasure::removes_content_metadata_and_responses_and_keeps_the_record,
         erasure::leaves_open_messages_and_dead_letters,
         erasure::keeps_the_record_of_a_fan_out,
+        erasure::removes_the_ordering_key_only_with_the_formats_of_0_7,
+        erasure::does_not_free_a_key_that_waits_for_the_holder_of_the_message,
         erasure::an_erased_saga_stays_erased_when_it_is_archived_again,
     ]
 }

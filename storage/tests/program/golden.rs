@@ -198,6 +198,15 @@ fn settlements_v2() -> Vec<Settlement> {
     all
 }
 
+fn erase(removes_ordering_keys: bool) -> Command {
+    Command::Erase(Erasure {
+        messages: vec![id(1), id(2)],
+        saga: Some(ArchiveRow { id: id(3).0, ended_at: at(8), record: vec![1, 2, 3] }),
+        at: at(9),
+        removes_ordering_keys,
+    })
+}
+
 fn commands() -> Vec<(&'static str, Command)> {
     let items = vec![Item { claim: Some(claim(1)), ..message().into() }, Item::from(minimal_message())];
     let limits = BacklogLimits {
@@ -264,14 +273,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             }),
         ),
         ("set_key_retention", Command::SetKeyRetention(Duration::from_secs(600))),
-        (
-            "erase",
-            Command::Erase(Erasure {
-                messages: vec![id(1), id(2)],
-                saga: Some(ArchiveRow { id: id(3).0, ended_at: at(8), record: vec![1, 2, 3] }),
-                at: at(9),
-            }),
-        ),
+        ("erase", erase(false)),
+        ("erase_v2", erase(true)),
         ("record_copy", Command::RecordCopy { publication: id(1), subscriber: "stock".parse().unwrap() }),
         ("insert_held_copy", Command::Insert(with_held_copy())),
         ("insert_v6", Command::Insert(with_own_limits())),
@@ -417,7 +420,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
 fn golden(name: &str) -> Bytes {
     // Each is in the folder of the version that added it.
     let release = match name {
-        "take_v3" => "0.7.0",
+        "erase_v2" | "take_v3" => "0.7.0",
         "claim_next_v3" | "claim_one_v2" | "claim_v4" | "insert_v8" | "take_v2" => "0.6.0",
         "claim_next_v2" | "claim_v3" | "insert_v6" | "insert_v7" | "inserted_scheduled_full" => "0.5.0",
         "claim_next" | "set_key_retention" | "trim_history" => "0.4.0",

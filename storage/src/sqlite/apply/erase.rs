@@ -23,7 +23,7 @@ impl Applier<'_> {
 
         let mut session = self.connection.transaction().await?;
         for id in &ended {
-            messages::erase(session.sql(), *id, erasure.at).await?;
+            messages::erase(session.sql(), *id, erasure.at, erasure.removes_ordering_keys).await?;
             self.set.mark_written(*id);
             self.entry_hash.add("erased", *id, 0);
         }

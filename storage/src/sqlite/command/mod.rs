@@ -405,6 +405,9 @@ impl codec::Command for Command {
             Self::SetKeyRetention(keys) => {
                 Envelope::required(KIND_SET_KEY_RETENTION, 1, &wire::millis(*keys))
             }
+            Self::Erase(erasure) if erasure.removes_ordering_keys => {
+                Envelope::required(KIND_ERASE, 2, &wire::ErasureV1::of(erasure))
+            }
             Self::Erase(erasure) => Envelope::required(KIND_ERASE, 1, &wire::ErasureV1::of(erasure)),
             Self::RecordCopy { publication, subscriber } => {
                 Envelope::required(KIND_RECORD_COPY, 1, &wire::RecordCopyV1::of(*publication, subscriber))
@@ -464,6 +467,9 @@ impl codec::Command for Command {
                 Self::SetKeyRetention(Duration::from_millis(codec::decode_body(body)?))
             }
             (KIND_ERASE, 1) => Self::Erase(wire::decode_erasure(body)?),
+            (KIND_ERASE, 2) => {
+                Self::Erase(Erasure { removes_ordering_keys: true, ..wire::decode_erasure(body)? })
+            }
             (KIND_RECORD_COPY, 1) => wire::decode_record_copy(body)?,
             _ => return envelope.unknown(),
         }))

@@ -1157,7 +1157,12 @@ pub(super) fn decode_erasure(bytes: &[u8]) -> Result<Erasure, CodecError> {
         ended_at: Timestamp::from_millis(wire.ended_at),
         record: wire.record,
     });
-    Ok(Erasure { messages: messages.into_ids(), saga, at: Timestamp::from_millis(at) })
+    Ok(Erasure {
+        messages: messages.into_ids(),
+        saga,
+        at: Timestamp::from_millis(at),
+        removes_ordering_keys: false,
+    })
 }
 
 #[derive(Serialize, Deserialize)]

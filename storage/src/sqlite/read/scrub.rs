@@ -135,7 +135,9 @@ async fn overwrite(connection: &mut SqliteConnection, replica: &Record) -> Resul
     // The other node may not have applied the erasure yet.
     let mut replica = replica.clone();
     if let Some(at) = erasures::find(&mut transaction, replica.message.id).await? {
-        replica.erase(at);
+        // Only the row shows whether the erasure has removed the key: those before 0.7 leave it.
+        let is_key_removed = messages::lacks_ordering_key(&mut transaction, replica.message.id).await?;
+        replica.erase(at, is_key_removed);
     }
 
     messages::overwrite(&mut transaction, &replica).await.map_err(DbError::sql(during))?;

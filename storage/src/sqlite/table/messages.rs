@@ -387,17 +387,18 @@ pub(in crate::sqlite) async fn erase(
     connection: &mut SqliteConnection,
     id: MessageId,
     at: Timestamp,
+    removes_ordering_key: bool,
 ) -> Result<(), DbError> {
     static SELECT: LazyLock<String> =
         LazyLock::new(|| format!("SELECT {} FROM messages m WHERE m.id = ?", select_message()));
     const UPDATE: &str = "UPDATE messages SET content = ?2, metadata = NULL, correlation_id = NULL, extras = ?3, \
-         checksum = coalesce(?4, checksum) WHERE id = ?1";
+         checksum = coalesce(?4, checksum), ordering_key = iif(?5, NULL, ordering_key) WHERE id = ?1";
     let during = "erasing a message";
 
     let row = sqlx::query(SELECT.as_str()).bind(blob(id)).fetch_optional(&mut *connection).await;
     let mut intact = row.map_err(DbError::sql(during))?.and_then(|row| read_message(&row).ok());
     if let Some(message) = &mut intact {
-        message.erase(at);
+        message.erase(at, removes_ordering_key);
     }
 
     compressed_contents::delete_by_id(connection, id).await.map_err(DbError::sql(during))?;
@@ -406,8 +407,18 @@ pub(in crate::sqlite) async fn erase(
         .bind(blob(id))
         .bind(ERASED_CONTENT)
         .bind(intact.as_ref().and_then(|message| message.extras.as_deref()).map(Extras::to_json))
-        .bind(intact.as_ref().map(|message| i64::from(checksum(message))));
+        .bind(intact.as_ref().map(|message| i64::from(checksum(message))))
+        .bind(removes_ordering_key);
     update.execute(connection).await.map(drop).map_err(DbError::sql(during))
+}
+
+/// Whether the row of a message has no ordering key. The rest of it may be damaged.
+pub(in crate::sqlite) async fn lacks_ordering_key(
+    connection: &mut SqliteConnection,
+    id: MessageId,
+) -> Result<bool, DbError> {
+    let query = sqlx::query("SELECT 1 FROM messages WHERE id = ? AND ordering_key IS NULL").bind(blob(id));
+    Ok(query.fetch_optional(connection).await.map_err(DbError::sql("reading an ordering key"))?.is_some())
 }
 
 /// What the state machine needs of a message: the columns that change, and those from which it makes a

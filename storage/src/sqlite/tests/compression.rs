@@ -130,7 +130,12 @@ async fn the_frame_of_erased_content_is_in_no_file_after_a_compaction() {
     let mut machine = with_two_messages(folder.path()).await;
     assert!(is_on_disk(1));
 
-    let erasure = Erasure { messages: vec![id(1)], saga: None, at: Timestamp::from_millis(NOW) };
+    let erasure = Erasure {
+        messages: vec![id(1)],
+        saga: None,
+        at: Timestamp::from_millis(NOW),
+        removes_ordering_keys: true,
+    };
     run(&mut machine, [Command::Cancel(id(1)), Command::Erase(erasure)]).await;
     machine.compactor().copy().await.unwrap().install().await.unwrap();
 

@@ -3,17 +3,29 @@
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use hub_core::message::NewMessage;
 use hub_core::port::{Erasure, StateMachine};
 use hub_core::time::Timestamp;
 
-use super::{NOW, apply, close, existing_messages, export, file_names, id, mark, open, run, snapshot_at};
+use super::{
+    NOW, apply, close, existing_messages, export, file_names, id, insert, mark, message, open, run,
+    snapshot_at,
+};
 use crate::sqlite::{Command, SqliteMachine};
 
 /// Cancels and erases messages, in two entries.
 async fn erase(machine: &mut SqliteMachine, indexes: RangeInclusive<u64>) {
+    erase_with(machine, indexes, true).await;
+}
+
+async fn erase_with(machine: &mut SqliteMachine, indexes: RangeInclusive<u64>, removes_ordering_keys: bool) {
     run(machine, indexes.clone().map(|index| Command::Cancel(id(index)))).await;
-    let erasure =
-        Erasure { messages: indexes.map(id).collect(), saga: None, at: Timestamp::from_millis(NOW) };
+    let erasure = Erasure {
+        messages: indexes.map(id).collect(),
+        saga: None,
+        at: Timestamp::from_millis(NOW),
+        removes_ordering_keys,
+    };
     run(machine, [Command::Erase(erasure)]).await;
 }
 
@@ -132,9 +144,19 @@ async fn a_snapshot_needs_a_compaction_only_if_its_source_did() {
 
 #[tokio::test]
 async fn a_repair_from_a_node_that_lags_does_not_undo_an_erasure() {
+    repair_after_erasure(true).await;
+}
+
+#[tokio::test]
+async fn a_repair_keeps_the_ordering_key_that_an_erasure_of_0_6_has_left() {
+    repair_after_erasure(false).await;
+}
+
+async fn repair_after_erasure(removes_ordering_keys: bool) {
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
-    apply(&mut machine, 1..=2).await;
+    let keyed = |index| NewMessage { ordering_key: Some("account-42".into()), ..message(index) };
+    run(&mut machine, [insert([keyed(1), keyed(2)])]).await;
     let reader = machine.reader();
     let replicas =
         [reader.record(id(1)).await.unwrap().unwrap(), reader.record(id(2)).await.unwrap().unwrap()];
@@ -145,14 +167,15 @@ async fn a_repair_from_a_node_that_lags_does_not_undo_an_erasure() {
 
     // One is damaged before its erasure, and one after.
     damage(&machine, 1).await;
-    erase(&mut machine, 1..=2).await;
+    erase_with(&mut machine, 1..=2, removes_ordering_keys).await;
     damage(&machine, 2).await;
 
     for mut replica in replicas {
         assert!(reader.record(replica.message.id).await.is_err(), "the damage is hidden");
         reader.replace(&replica).await.unwrap();
 
-        replica.erase(Timestamp::from_millis(NOW));
+        replica.erase(Timestamp::from_millis(NOW), removes_ordering_keys);
+        assert_eq!(replica.message.ordering_key.is_none(), removes_ordering_keys);
         assert_eq!(reader.record(replica.message.id).await.unwrap().unwrap().message, replica.message);
     }
 }

@@ -271,7 +271,8 @@ async fn a_backfill_skips_what_is_erased_while_it_runs() {
         hub.subscribe_since("new", Timestamp::EPOCH);
         hub.job_waits().await;
         hub.embedded.clock.advance(Duration::from_secs(1));
-        let erasure = Erasure { messages, saga: None, at: hub.embedded.clock.now() };
+        let erasure =
+            Erasure { messages, saga: None, at: hub.embedded.clock.now(), removes_ordering_keys: true };
         hub.embedded.store.erase(erasure, hub.embedded.deadline()).await.unwrap();
 
         assert_eq!(hub.receive_until("new", 3).await, [0, 1, 2, 3]);

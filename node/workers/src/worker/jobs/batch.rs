@@ -101,11 +101,15 @@ impl BatchRunner<'_> {
     /// Erases the message with each id, or else the saga.
     async fn erase(&self, ids: &[MessageId], results: &mut Results) -> Result<(), StoreError> {
         let ports = self.ports;
-        let sagas = ports.state.borrow().sagas.clone();
+        let (sagas, formats) = {
+            let state = ports.state.borrow();
+            (state.sagas.clone(), state.formats)
+        };
         let eraser = &Eraser {
             store: &*ports.store,
             control: &*ports.control,
             sagas: &sagas,
+            formats,
             cache: &*ports.cache,
             now: ports.clock.now(),
             deadline: self.deadline,
