@@ -15,6 +15,10 @@ pub(crate) const MAX_BATCH_SIZE: usize = 1_000;
 /// The size at which a request is full.
 pub(crate) const MAX_BATCH_BYTES: usize = 4 << 20;
 
+/// Why a message that fits into no request is refused. Only the hub knows its own limit, which is lower.
+pub(crate) const TOO_LARGE: &str = "the message is too large: the hub takes content of up to 1 MiB, or \
+    `messages.max_content_bytes`, which is at most 3 MiB";
+
 /// How long to keep trying while the hub accepts no message.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -11,6 +11,8 @@ import (
 
 const missingUnit = "a time.Duration counts nanoseconds, so multiply a number by time.Second"
 
+const maxContentBytes = 3 << 20
+
 var validName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,99}$`)
 
 var exclusiveFields = [][2]string{
@@ -58,6 +60,15 @@ func (f fields) check() error {
 		fields(metadata).checkText("correlation_id", 255),
 		fields(metadata).checkText("reply_to", 255),
 	)
+}
+
+func checkContent(content any) error {
+	encoded, err := encodeJSON(content)
+	if err == nil && len(encoded) > maxContentBytes {
+		return errors.New("content is too large: the hub takes up to 1 MiB, or messages.max_content_bytes, " +
+			"which is at most 3 MiB")
+	}
+	return err
 }
 
 func checkName(field, name string) error {

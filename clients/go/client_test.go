@@ -101,4 +101,5 @@ func TestAnOutboxRefusesAnInvalidMessageBeforeTheInsert(t *testing.T) {
 		wantText(t, Outgoing(nil).Send(t.Context(), "mail", "welcome", nil, options...), text)
 	}
 	wantText(t, Outgoing(nil).Publish(t.Context(), "My Topic", "welcome", nil), "topic must match")
+	wantText(t, Outgoing(nil).Send(t.Context(), "mail", "welcome", strings.Repeat("x", 5_000_000)), "up to 1 MiB")
 }

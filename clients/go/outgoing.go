@@ -57,7 +57,7 @@ func (o Outbox) Publish(ctx context.Context, topic, messageType string, content 
 }
 
 func (o Outbox) addMessage(ctx context.Context, message fields) error {
-	if err := message.check(); err != nil {
+	if err := errors.Join(message.check(), checkContent(message["content"])); err != nil {
 		return err
 	}
 	return o.insert(ctx, message)

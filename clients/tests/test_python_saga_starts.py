@@ -131,6 +131,8 @@ def test_a_saga_whose_pivot_is_clear_passes_both_checks(hub, sqlite, steps):
         ({"message_type": ""}, "1 to 100 characters"),
         ({"message_type": "a\nb"}, "control characters"),
         ({"delay_seconds": -1}, "whole number"),
+        ({"deliver_at": "2030-01-01T00:00:00"}, "with a time zone"),
+        ({"content": "x" * 5_000_000}, "too large: the hub takes up to 1 MiB"),
         ({"metadata": []}, "must be a dict"),
         ({"tenant": ""}, "tenant must have 1 to 128 characters"),
         ({"tenant": "a\nb"}, "control characters"),

@@ -102,7 +102,7 @@ def test_rows_that_are_no_messages_stay_with_their_reason(server, outbox, target
         "{}": "/content",
         message(target, 0, "\0" + "".join(map(str, range(5000)))): "/ordering_key",
         message(target, "x" * 2_000_000): "/content",
-        message(target, "x" * 5_000_000, "a"): "more than",
+        message(target, "x" * 5_000_000, "a"): "content of up to 1 MiB",
     }
     outbox.insert(*reasons, message(target, "behind", "a"), message(target, "free"))
 

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use super::broken_json;
 use super::saga::{SAGA_FIELDS, SagaRequest};
-use crate::batch_policy::MAX_BATCH_BYTES;
+use crate::batch_policy::{MAX_BATCH_BYTES, TOO_LARGE};
 
 /// Of a larger row, only the beginning and the end are read for its key.
 pub(super) const MAX_ROW_BYTES: usize = 64 << 20;
@@ -96,7 +96,7 @@ pub(super) struct ParsedRow {
 impl ParsedRow {
     pub(super) fn new(row: Row, source: RowSource<'_>) -> Self {
         let Row { id, message, message_end, mut context, attempts } = row;
-        let parsed = if message_end.is_some() { Err(too_large()) } else { parse(&message) };
+        let parsed = if message_end.is_some() { Err(TOO_LARGE.to_owned()) } else { parse(&message) };
 
         let (payload, (target, key)) = match parsed {
             Ok((text, fields)) => {
@@ -135,7 +135,7 @@ fn payload(
     source: RowSource<'_>,
 ) -> Result<RowPayload, Refusal> {
     if text.len() > MAX_BATCH_BYTES {
-        Err(too_large().into())
+        Err(TOO_LARGE.to_owned().into())
     } else if !context.idempotency_key.as_deref().is_some_and(IdempotencyKey::is_valid) {
         Err("the column idempotency_key must have 1 to 255 characters in UTF-8".to_owned().into())
     } else if SAGA_FIELDS.iter().any(|name| fields.contains_key(*name)) {
@@ -191,10 +191,6 @@ pub(super) fn parse_object<'a>(text: &'a str, what: &str) -> Result<Fields<'a>, 
         return Err(format!("{what} is not a JSON object"));
     }
     serde_json::from_str(text).map_err(|error| format!("{what} is not JSON: {error}"))
-}
-
-fn too_large() -> String {
-    format!("the message has more than {MAX_BATCH_BYTES} bytes")
 }
 
 /// The hub refuses a key such as the number 7, but the row must still block the key `"7"`.

@@ -23,6 +23,7 @@ const NAME = /^[a-z0-9][a-z0-9._-]{0,99}$/;
 const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
 const DAY_SECONDS = 86_400;
 const YEAR_SECONDS = 365 * DAY_SECONDS;
+const MAX_CONTENT_BYTES = 3 << 20;
 const MAX_STEPS = 20;
 const MAX_SAGA_BYTES = 64 << 10;
 const MAX_SIGNAL_BYTES = 4096;
@@ -41,8 +42,8 @@ const json = rule(
 );
 const boolean = rule("be true or false", (value) => typeof value === "boolean");
 const time = rule(
-  "be a Date, or a time such as 2026-11-23T08:55:00Z",
-  (value) => typeof value === "string" && /\d[T ]\d/i.test(value),
+  "be a Date, or a time with a time zone, such as 2026-11-23T08:55:00Z",
+  (value) => typeof value === "string" && /\d[T ]\d[\d:.,]*(Z|[+-]\d)/i.test(value),
 );
 const object = rule(
   "be an object",
@@ -107,6 +108,10 @@ export function checkMessage(
   name(sent.destination, "the service or topic");
   messageType(sent.type, "the type");
   json(content, "the content");
+  if (Buffer.byteLength(stringify(content)) > MAX_CONTENT_BYTES)
+    throw new TypeError(
+      "the content is too large: the hub takes up to 1 MiB, or `messages.max_content_bytes`, which is at most 3 MiB",
+    );
   messageOptions(sent.options, "options");
 
   const conflict = EXCLUSIVE.find((pair) => pair.every((option) => isSet(sent.options[option])));

@@ -72,7 +72,9 @@ test("outgoing refuses a message that no hub accepts", async () => {
   await assert.rejects(send("Mail", "t", null), /service or topic must match/);
   await assert.rejects(send("mail", { id: 7 }), /type must be a string/);
   await assert.rejects(send("mail", "t"), /content must be a JSON value/);
+  await assert.rejects(send("mail", "t", "x".repeat(5_000_000)), /too large: the hub takes up to 1 MiB/);
   for (const [options, error] of [
+    [{ expiresAt: "2026-11-23T08:55:00" }, /with a time zone/],
     [{ priority: 10 }, /priority must/],
     [{ tenant: "" }, /tenant must be a string of 1 to 128/],
     [{ delaySeconds: 0.5 }, /whole number/],

@@ -217,7 +217,7 @@ mod tests {
             ("json", "", b"1", "\"json\" is not valid"),
             ("text/plain", "br", b"1", "\"br\" is not supported"),
             ("text/plain", "gzip", b"1", "cannot be decompressed"),
-            ("text/plain", "gzip", &oversized, "more than 4194304 bytes"),
+            ("text/plain", "gzip", &oversized, "content of up to 1 MiB"),
         ] {
             let error = content(content_type, encoding, body).unwrap_err();
             assert!(error.contains(cause), "{error}");

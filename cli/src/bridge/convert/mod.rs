@@ -22,7 +22,7 @@ pub(super) use self::mapping::{Mapping, Source};
 pub(super) use self::outbound::{MessageField, is_skipped, to_amqp};
 pub(super) use self::reply::{AmqpCaller, Reply, ReplyMapping, ReplyTemplates};
 pub(super) use self::template::Template;
-use crate::batch_policy::MAX_BATCH_BYTES;
+use crate::batch_policy::TOO_LARGE;
 
 const TENANT: &str = "hub-tenant";
 /// The entry of the metadata that says how the content is encoded.
@@ -48,7 +48,7 @@ pub(super) enum ConvertError {
     UnknownEncoding(String),
     #[error("the body cannot be decompressed: {0}")]
     Decompress(std::io::Error),
-    #[error("the message has more than {MAX_BATCH_BYTES} bytes")]
+    #[error("{TOO_LARGE}")]
     TooLarge,
     #[error("for the content type {0}, the content must be a string")]
     NotString(String),

@@ -15,7 +15,7 @@ from typing_extensions import Unpack
 from ._calls import MessageOptions, destination, header_key, require_saga, saga, signal
 from ._errors import SagaStepCompensated
 from ._json import dumps, loads
-from ._outgoing_checks import check_abort, check_message, check_saga, check_signal
+from ._outgoing_checks import check_abort, check_content, check_message, check_saga, check_signal
 from ._pruning import timestamp_before
 from ._saga_steps import Execute, record_signal
 from ._scope import Scope, open_scopes
@@ -119,7 +119,8 @@ class Outgoing:
             raise TypeError(f"a message has no option {min(unknown)}")
 
         row = with_tenant(message | dict(sorted(options.items())))
-        # The content can be large, and no check reads it.
+        check_content(row["content"])
+        # The content can be large, and no other check reads it.
         fields = loads(dumps(row | {"content": None}))
         check_message(fields)
 

@@ -9,11 +9,12 @@ from itertools import takewhile
 from typing import Any
 
 from ._calls import MessageOptions
-from ._json import dumps
+from ._json import dump_bytes, dumps
 from ._pruning import MAX_WAIT
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,99}")
 _CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+_ZONED_TIME = re.compile(r"\d[T ]\d[\d:.,]*(Z|[+-]\d)", re.IGNORECASE)
 _MAX_CHARS = {
     "message_type": 100,
     "idempotency_key": 255,
@@ -35,6 +36,7 @@ _EXCLUSIVE = [
     ("delay_seconds", "deliver_at"),
     ("ttl_seconds", "expires_at"),
 ]
+_MAX_CONTENT_BYTES = 3 << 20
 _MAX_STEPS = 20
 _MAX_SAGA_BYTES = 64 << 10
 _MAX_SIGNAL_BYTES = 4096
@@ -48,6 +50,14 @@ def check_message(row: dict[str, Any]) -> None:
     for first, second in _EXCLUSIVE:
         if row.get(first) is not None and row.get(second) is not None:
             raise ValueError(f"{first} cannot be combined with {second}")
+
+
+def check_content(content: object) -> None:
+    if len(dump_bytes(content)) > _MAX_CONTENT_BYTES:
+        raise ValueError(
+            "content is too large: the hub takes up to 1 MiB, or `messages.max_content_bytes`,"
+            " which is at most 3 MiB"
+        )
 
 
 def check_saga(row: dict[str, Any]) -> None:
@@ -169,6 +179,8 @@ def _check_value(name: str, value: object, path: str) -> None:
             raise ValueError(f"{path} must have no control characters")
     elif name in _RANGES:
         _check_range(value, path, *_RANGES[name])
+    elif name in ("deliver_at", "expires_at") and not _ZONED_TIME.search(str(value)):
+        raise ValueError(f"{path} must be a time with a time zone, such as 2026-11-23T08:55:00Z")
     elif name == "wait":
         _check_wait(value, path)
     elif name in ("action", "compensation"):
