@@ -279,7 +279,10 @@ async fn what_is_no_whole_backup_or_no_empty_folder_is_refused() -> anyhow::Resu
     flipped[whole.len() / 2] ^= 1;
     let mut newer = whole.clone();
     newer[11] += 1;
-    let cases: [(&str, &[u8]); 4] = [
+    let mut gzip = Vec::new();
+    std::io::copy(&mut flate2::read::GzEncoder::new(&whole[..], flate2::Compression::fast()), &mut gzip)?;
+    let cases: [(&str, &[u8]); 5] = [
+        ("compressed with gzip: decompress it", &gzip),
         ("cut off", &whole[..whole.len() - 1]),
         ("damaged", &flipped),
         ("newer", &newer),

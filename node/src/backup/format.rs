@@ -14,6 +14,9 @@ use uuid::Uuid;
 use super::hex;
 
 const MAGIC: &[u8; 8] = b"MHBACKUP";
+/// How compressed files begin, each with the program that decompresses it.
+const COMPRESSORS: [(&[u8], &str); 4] =
+    [(b"\x1f\x8b", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (b"BZh", "bzip2")];
 /// The version that this program writes, and the newest that it reads.
 pub(super) const VERSION: u32 = 1;
 /// The most bytes in one frame.
@@ -124,8 +127,13 @@ impl Part {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     /// It does not begin like a backup.
-    #[error("this is not a backup of message-hub")]
+    #[error("this is not a backup of message-hub, or it is still encrypted or in an archive")]
     NotABackup,
+    /// This program has compressed it.
+    #[error(
+        "the file is compressed with {0}: decompress it first, or pipe `{0} -dc FILE` in and name `-` as the file"
+    )]
+    Compressed(&'static str),
     /// A newer version wrote it.
     #[error(
         "the backup has format {0}, this version knows {VERSION}: use the message-hub that made it, or a newer one"
@@ -281,7 +289,8 @@ impl Decoder {
     fn start(&mut self) -> Result<bool, FormatError> {
         let seen = self.buffer.len().min(MAGIC.len());
         if self.buffer.get(..seen) != MAGIC.get(..seen) {
-            return Err(FormatError::NotABackup);
+            let compressor = COMPRESSORS.iter().find(|(magic, _)| self.buffer.starts_with(magic));
+            return Err(compressor.map_or(FormatError::NotABackup, |(_, name)| FormatError::Compressed(name)));
         }
         if self.buffer.len() < MAGIC.len() + 4 {
             return Ok(false);
