@@ -115,7 +115,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 return Err(Failure::Usage(detail.to_owned()));
             }
             let download = args.client.client()?.download(backup_call(without_history)).await?;
-            copy_verified(download, &mut io::stdout().lock()).await.map(drop)
+            copy_verified(download, &mut output::stdout()).await.map(drop)
         }
         Command::Save { file, force, without_history } => {
             let file = arg_parsers::expand_path(&file)?;
@@ -144,14 +144,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             let history =
                 if no_lost_writes { DatabaseHistory::Complete } else { DatabaseHistory::MayLackWrites };
             let restored = restore_from_database(url, &config, &data, history, &HubClock::default()).await?;
-            print_restored(&restored, &restored.last_change, &data);
-            Ok(())
+            print_restored(output, &restored, &restored.last_change, &data)
         }
         Command::Restore { file: Some(file), data, .. } => {
             let file = arg_parsers::expand_path(&file)?;
             let data = arg_parsers::expand_path(&data)?;
             let (header, restored) = restore(&open(&file, &data)?, &data).await?;
-            print_restored(&restored, &header.at, &data);
+            print_restored(output, &restored, &header.at, &data)?;
             header.database.iter().for_each(print_database_position);
             Ok(())
         }
@@ -169,7 +168,12 @@ async fn save(client: &ClientArgs, call: Call, file: &Path, force: bool) -> Resu
     let download = client.client()?.download(call).await?;
     let (header, bytes) = new.write_and_commit(download).await?;
     output::note(&format!("saved {bytes} bytes, as of {}, to {}", header.at, file.display()));
-    Ok(())
+    client.output().result(&json!({
+        "file": file.to_string_lossy(),
+        "bytes": bytes,
+        "taken_at": header.at,
+        "cluster_id": header.cluster.to_string(),
+    }))
 }
 
 /// Opens a backup. One from standard input is first copied into `scratch`, since it is read twice.
@@ -325,7 +329,12 @@ fn show(output: Output, summary: &Summary) -> Result<(), Failure> {
     }
 }
 
-fn print_restored(restored: &Restored, as_of: &dyn Display, data: &Path) {
+fn print_restored(
+    output: Output,
+    restored: &Restored,
+    as_of: &dyn Display,
+    data: &Path,
+) -> Result<(), Failure> {
     let Restored { cluster, node, open_transactions, stuck_sagas, .. } = restored;
     output::note(&format!(
         "restored the state of {as_of} as node {node} of the new cluster {cluster}\n\
@@ -345,6 +354,13 @@ fn print_restored(restored: &Restored, as_of: &dyn Display, data: &Path) {
             hub_devtools::pluralize(*stuck_sagas, "open saga")
         ));
     }
+    output.result(&json!({
+        "cluster_id": cluster.to_string(),
+        "node_id": node,
+        "as_of": as_of.to_string(),
+        "open_transactions": open_transactions,
+        "stuck_sagas": stuck_sagas,
+    }))
 }
 
 fn print_database_position(database: &DatabasePosition) {

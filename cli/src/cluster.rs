@@ -142,10 +142,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Undrain(node) => {
             set_traffic(&client, "undrain", node.id(), "takes work again").await.map(drop)
         }
-        Command::Recover(args) => recover::run(args).await,
+        Command::Recover(args) => recover::run(args, output).await,
         Command::Upgrade { finish: true, yes } => cluster_upgrade::finish(&client, yes).await,
         Command::Upgrade { finish: false, .. } => cluster_upgrade::show(&client, output).await,
-        Command::Resume => resume(&client).await,
+        Command::Resume => resume(&client, output).await,
         Command::Remove { node } => {
             client.send(Call::delete(format!("/api/v1/cluster/members/{node}")).long()).await?;
             output::note(&format!(
@@ -190,7 +190,7 @@ async fn resolve_node(client: &Client, node: Option<u64>) -> Result<u64, Failure
     Ok(response.json::<ClusterView>()?.node_id)
 }
 
-async fn resume(client: &Client) -> Result<(), Failure> {
+async fn resume(client: &Client, output: Output) -> Result<(), Failure> {
     #[derive(Deserialize)]
     struct Resumed {
         resumed: bool,
@@ -212,7 +212,7 @@ async fn resume(client: &Client) -> Result<(), Failure> {
             "transactions are paused: start their participants, then run `message-hub transactions resume`",
         );
     }
-    Ok(())
+    output.result(&response.json()?)
 }
 
 async fn quorum(client: &Client, output: Output, without: Option<u64>) -> Result<(), Failure> {

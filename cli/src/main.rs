@@ -64,9 +64,10 @@ mod yaml;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use args::Format;
 use clap::builder::ValueParser;
 use clap::error::ContextKind;
-use clap::{Arg, CommandFactory as _, Parser, Subcommand};
+use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use exit::{Exit, Failure};
 use output::{Output, note};
 
@@ -162,15 +163,15 @@ enum Command {
 
 fn main() -> ExitCode {
     completions::complete_if_requested();
-    let cli = match parse(&std::env::args_os().collect::<Vec<_>>()) {
-        Ok(cli) => cli,
+    let (cli, format) = match parse(&std::env::args_os().collect::<Vec<_>>()) {
+        Ok(parsed) => parsed,
         Err(error) => {
             let wrong = error.use_stderr();
             output::print_clap_error(&error);
             return if wrong { Exit::Usage.into() } else { Exit::Ok.into() };
         }
     };
-    match run(cli.command) {
+    match run(cli.command).and_then(|()| Output::new(format).finish()) {
         Ok(()) => Exit::Ok.into(),
         Err(failure) => {
             output::print_failure(&failure);
@@ -182,15 +183,25 @@ fn main() -> ExitCode {
 /// Reads the command line. The usage line of clap's errors lists every option that has a value, even one from
 /// the environment, as if you had to give it. So this line comes from a second reading, without the
 /// environment.
-fn parse(line: &[OsString]) -> Result<Cli, clap::Error> {
-    Cli::try_parse_from(line).map_err(|mut error| {
+fn parse(line: &[OsString]) -> Result<(Cli, Format), clap::Error> {
+    let matches = Cli::command().try_get_matches_from(line).map_err(|mut error| {
         let typed = without_env(Cli::command()).try_get_matches_from(line).err();
         let same = typed.as_ref().filter(|typed| typed.kind() == error.kind());
         if let Some(usage) = same.and_then(|typed| typed.get(ContextKind::Usage)) {
             error.insert(ContextKind::Usage, usage.clone());
         }
         error
-    })
+    })?;
+    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut Cli::command()))?;
+    Ok((cli, requested_format(&matches)))
+}
+
+/// The value of `--output`, which not every command has.
+fn requested_format(matches: &ArgMatches) -> Format {
+    match matches.subcommand() {
+        Some((_, inner)) => requested_format(inner),
+        None => matches.try_get_one("output").ok().flatten().copied().unwrap_or_default(),
+    }
 }
 
 /// The same command without the environment. It does not check values, since the checks would print their

@@ -10,8 +10,8 @@ pub(crate) use hub_devtools::{note, printable};
 use hub_types::raw_json::parse_response;
 use message_hub_client::{Error, Problem};
 use serde::Deserialize;
-use serde_json::Value;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
 use super::args::Format;
 use super::{Exit, Failure, dev_discovery, login};
@@ -104,8 +104,30 @@ impl Output {
         }
     }
 
+    /// The result of a command that tells people in a note what it has done.
+    pub(crate) fn result(self, document: &Value) -> Result<(), Failure> {
+        if self.is_table() { Ok(()) } else { self.rows(&[], &[], document) }
+    }
+
+    /// One text: bare for people and shells, and as the field `name` in JSON.
+    pub(crate) fn text(self, name: &str, text: &str) -> Result<(), Failure> {
+        if self.is_table() { print(text.as_bytes()) } else { self.result(&json!({ name: text })) }
+    }
+
+    /// Ends a command that has succeeded, so that `json` always gives a document. With `jsonl`, no line
+    /// stands for an empty list.
+    pub(crate) fn finish(self) -> Result<(), Failure> {
+        if self.format != Format::Json || STDOUT_USED.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.result(&json!({ "done": true }))
+    }
+
     /// A document of the hub, as it came (one line for `jsonl`).
     pub(crate) fn raw(self, body: &Bytes) -> Result<(), Failure> {
+        if body.is_empty() {
+            return Ok(());
+        }
         if self.format == Format::Jsonl {
             let text = std::str::from_utf8(body).map_err(Failure::failed)?;
             return print(json_line(text).as_bytes());
@@ -205,6 +227,15 @@ fn cell(value: Option<&Value>) -> String {
 /// Set once the reader of standard output has closed it.
 static STDOUT_CLOSED: AtomicBool = AtomicBool::new(false);
 
+/// Set once a command has taken standard output for its data.
+static STDOUT_USED: AtomicBool = AtomicBool::new(false);
+
+/// Standard output, for data that is not text.
+pub(crate) fn stdout() -> std::io::StdoutLock<'static> {
+    STDOUT_USED.store(true, Ordering::Relaxed);
+    std::io::stdout().lock()
+}
+
 /// Whether nobody reads the output any more. A command that only shows changes can then end.
 pub(crate) fn is_stdout_closed() -> bool {
     STDOUT_CLOSED.load(Ordering::Relaxed)
@@ -216,7 +247,7 @@ pub(crate) fn print(data: &[u8]) -> Result<(), Failure> {
     if is_stdout_closed() {
         return Ok(());
     }
-    let mut out = std::io::stdout().lock();
+    let mut out = stdout();
     let mut written = out.write_all(data);
     if !data.ends_with(b"\n") {
         written = written.and_then(|()| out.write_all(b"\n"));
@@ -356,7 +387,6 @@ pub(crate) fn print_clap_error(error: &clap::Error) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn cells_are_plain() {

@@ -10,8 +10,9 @@ use hub_node::config::{ServeFlags, file_name};
 use hub_node::error::CodedError;
 use hub_node::recover::{Action, GroupOutcome, RecoveryReport, recover};
 use hub_node_workers::clock::{SystemTimeSource, TimeSource as _};
+use serde_json::{Value, json};
 
-use super::{Exit, Failure, config, output};
+use super::{Exit, Failure, Output, config, output};
 
 /// Make a stopped node a cluster of one, after a majority is lost or data is damaged.
 #[derive(Debug, clap::Args)]
@@ -31,7 +32,7 @@ pub(super) struct Args {
     config: Option<PathBuf>,
 }
 
-pub(super) async fn run(args: Args) -> Result<(), Failure> {
+pub(super) async fn run(args: Args, printer: Output) -> Result<(), Failure> {
     let flags = ServeFlags { config: args.config, data: args.data, ..ServeFlags::default() };
     let data = config::load(&flags)?.config.node.data;
     if !data.is_dir() {
@@ -44,7 +45,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         (true, true) => Action::Force,
     };
     let report = recover(&data, SystemTimeSource.wall(), action).await?;
-    output::print(describe(&report, args.accept_loss).as_bytes())?;
+    if printer.is_table() {
+        output::print(describe(&report, args.accept_loss).as_bytes())?;
+    }
+    printer.result(&document(&report, args.accept_loss))?;
     if args.accept_loss {
         output::note(
             "done: start the node. When it is ready, start the others with `serve --rejoin` and `--join` naming it",
@@ -56,6 +60,32 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
     output::note("nothing was changed: repeat it with --accept-loss to do it");
     Err(Failure::Reported(Exit::Refused))
+}
+
+fn document(report: &RecoveryReport, done: bool) -> Value {
+    let group = |(group, found): &(Group, GroupOutcome)| match found {
+        GroupOutcome::Recovered(remains) => json!({
+            "group": group.as_str(),
+            "lost": false,
+            "last_index": remains.last_index,
+            "voters": remains.voters.keys().collect::<Vec<_>>(),
+            "damage": remains.lost,
+        }),
+        GroupOutcome::Lost { damage, aside } => json!({
+            "group": group.as_str(),
+            "lost": true,
+            "damage": damage,
+            "set_aside": aside.as_ref().map(|path| path.to_string_lossy()),
+        }),
+    };
+
+    json!({
+        "recovered": done,
+        "node_id": report.node,
+        "generation": report.generation,
+        "groups": report.groups.iter().map(group).collect::<Vec<_>>(),
+        "due_again": report.renewed,
+    })
 }
 
 fn describe(report: &RecoveryReport, done: bool) -> String {

@@ -13,7 +13,8 @@ use message_hub_client::{Call, Client};
 use secrecy::{ExposeSecret, SecretString};
 
 use super::arg_parsers::{self, Scopes};
-use super::{Failure, output, time_args};
+use super::args::OutputArgs;
+use super::{Failure, Output, output, time_args};
 
 const EXAMPLE: &str = "Example:
   export MESSAGE_HUB_TOKEN=$(message-hub token --service character \\
@@ -48,6 +49,8 @@ pub(super) struct Args {
     /// `iss`, if the cluster asks for one [default: auth.issuer, likewise]
     #[arg(long, value_name = "TEXT")]
     issuer: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 fn parse_pattern(text: &str) -> Result<String, String> {
@@ -85,7 +88,7 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
     claims.manages = args.manages;
     claims.aud = args.audience.or_else(|| node_setting("auth.audience"));
     claims.iss = args.issuer.or_else(|| node_setting("auth.issuer"));
-    output::print(claims.sign(&key)?.expose_secret().as_bytes())
+    Output::new(args.output.output).text("token", claims.sign(&key)?.expose_secret())
 }
 
 /// The key without blanks, quotes and marks around it. Nodes accept tokens signed with it, even if their own

@@ -78,5 +78,5 @@ async fn show_token(client: &ClientArgs) -> Result<(), Failure> {
         });
         Failure::failed(anyhow::anyhow!("there is no token: {reason}"))
     })?;
-    output::print(token.expose_secret().as_bytes())
+    client.output().text("token", token.expose_secret())
 }

@@ -162,6 +162,9 @@ pub(crate) async fn run(
         warn_if_rejected(client, kind, &request).await;
         return output.nested_list(&response.body, "/newest", NEWEST);
     }
+    if matches_none && !output.is_table() {
+        output.raw(&response.body)?;
+    }
     if matches_none && preview.excluded.iter().any(Exclusion::needs_repeat) {
         let verb = if input.action == JobAction::Erase { "erased" } else { "done" };
         output::note(&format!("nothing can be {verb} yet"));

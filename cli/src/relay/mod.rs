@@ -72,7 +72,7 @@ impl Args {
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let database = args.database()?;
     if args.print_schema {
-        return output::print(database.schema().trim_end().as_bytes());
+        return args.client.output().text("schema", database.schema().trim_end());
     }
 
     for name in database.ignored_parameters() {

@@ -198,7 +198,7 @@ async fn all_that_match_are_sent_again_after_a_question() -> anyhow::Result<()> 
         Ok(())
     })
     .await?;
-    assert_eq!(user.run("messages cancel --service target --yes").await?, (Some(0), Value::Null));
+    assert_eq!(user.succeed("messages cancel --service target --yes").await?["matched"], 0);
     node.stop().await;
     Ok(())
 }

@@ -15,6 +15,7 @@ mod erasure;
 mod every_field;
 mod files;
 mod health;
+mod json_output;
 mod jwks;
 mod lone;
 mod manifests;

@@ -70,6 +70,8 @@ fn every_command() -> anyhow::Result<()> {
         "# Commands\n\n\
          `message-hub COMMAND --help` shows the options of a command. Data goes to standard output, and everything else to \
          standard error.\n\n\
+         With `--output json`, a command that succeeds always prints JSON: `{\"done\": true}` if it has nothing else to say. A bulk command \
+         without a match prints its count, as with `--dry-run`. Errors go to standard error, and the exit code tells them apart.\n\n\
          ## Exit codes\n\n\
          | code | meaning |\n\
          |---|---|\n\
