@@ -14,7 +14,8 @@ use std::str::FromStr;
 
 use hub_core::error::{FieldError, code};
 use hub_core::json::{parse_integer, pointer};
-use serde::de::DeserializeOwned;
+use hub_core::parse::quotes_hint;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 use serde_path_to_error::Segment;
 
@@ -203,7 +204,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         let value = self.value(name)?;
         let text = as_str(value);
         if text.is_none() {
-            self.wrong_type(name, "a string", value);
+            self.wrong_type::<String>(name, "a string", value);
         }
         text
     }
@@ -250,7 +251,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         for (key, value) in std::mem::take(&mut self.fields) {
             match as_str(value) {
                 Some(text) => pairs.push((key.into_owned(), text.into_owned())),
-                None => self.wrong_type(&key, "a string", value),
+                None => self.wrong_type::<String>(&key, "a string", value),
             }
         }
         pairs
@@ -295,7 +296,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         let value = self.value(name)?;
         let parsed = serde_json::from_str(value.get()).ok();
         if parsed.is_none() {
-            self.wrong_type(name, what, value);
+            self.wrong_type::<T>(name, what, value);
         }
         parsed
     }
@@ -313,7 +314,8 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         match number.and_then(|number| T::try_from(number).ok()) {
             Some(number) if min <= number && number <= max => Some(number),
             _ => {
-                self.invalid(name, format!("must be a whole number from {min} to {max}"));
+                let hint = quotes_hint::<u64>(value.get());
+                self.invalid(name, format!("must be a whole number from {min} to {max}{hint}"));
                 None
             }
         }
@@ -340,7 +342,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     ) -> Option<Vec<T>> {
         let value = self.value(name)?;
         let Ok((items, count)) = first_items(value.get(), max) else {
-            self.wrong_type(name, "an array", value);
+            self.wrong_type::<Vec<IgnoredAny>>(name, "an array", value);
             return None;
         };
         if count > max {
@@ -357,7 +359,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         self.array(name, max, |item, path, errors| {
             let text = as_str(item);
             if text.is_none() {
-                FieldError::invalid(path.pointer(), type_mismatch("a string", item)).add_to(errors);
+                FieldError::invalid(path.pointer(), type_mismatch::<String>("a string", item)).add_to(errors);
             }
             text.map(Cow::into_owned)
         })
@@ -393,17 +395,17 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         }
     }
 
-    fn wrong_type(&mut self, name: &str, what: &str, value: &RawValue) {
-        self.invalid(name, type_mismatch(what, value));
+    fn wrong_type<T: DeserializeOwned>(&mut self, name: &str, what: &str, value: &RawValue) {
+        self.invalid(name, type_mismatch::<T>(what, value));
     }
 }
 
-fn type_mismatch(what: &str, value: &RawValue) -> String {
+fn type_mismatch<T: DeserializeOwned>(what: &str, value: &RawValue) -> String {
     let found = type_name(value);
     if found == what {
         format!("is not {what} that can be read")
     } else {
-        format!("must be {what}, not {found}")
+        format!("must be {what}, not {found}{}", quotes_hint::<T>(value.get()))
     }
 }
 
@@ -456,12 +458,20 @@ mod tests {
             errors,
             [
                 "/name is given more than once",
-                "/name must be a string, not a number",
+                "/name must be a string, not a number: put it in quotes",
                 "/size must be a whole number from 1 to 10",
                 "/mode is not supported by this version",
                 "/inner/b is not a known field",
                 "/un~1known is not a known field",
             ]
+        );
+    }
+
+    #[test]
+    fn a_number_in_quotes_is_told_to_lose_them() {
+        assert_eq!(
+            read(r#"{"size":"3"}"#).2,
+            ["/size must be a whole number from 1 to 10: remove the quotes"]
         );
     }
 

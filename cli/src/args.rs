@@ -114,7 +114,7 @@ pub(crate) struct ClientArgs {
     )]
     context: Option<String>,
     /// Time limit for the whole call, including further nodes; more if the hub has to wait.
-    #[arg(long, default_value = "30s", value_parser = time_args::parse_duration, global = true, value_name = "DURATION")]
+    #[arg(long, default_value = "30s", value_parser = time_args::parse_timeout, global = true, value_name = "DURATION")]
     timeout: Duration,
     #[command(flatten)]
     output: OutputArgs,

@@ -135,7 +135,7 @@ enum Command {
         #[arg(long, short = 'f', value_name = "FILE|-")]
         file: String,
         /// Wait for its end, for up to 1m. Exit code 1 if it was compensated, 4 if it is still open.
-        #[arg(long, value_parser = time_args::seconds_between(1, 60), value_name = "DURATION")]
+        #[arg(long, value_parser = time_args::wait_seconds(1), value_name = "DURATION")]
         wait: Option<u32>,
         /// Requests with the same key are carried out once [default: a new key].
         #[arg(long, value_name = "KEY")]
@@ -170,7 +170,7 @@ enum Command {
         #[command(flatten)]
         saga: SagaArg,
         /// Wait until it has ended or is stuck, for up to 1m.
-        #[arg(long, value_parser = time_args::seconds_between(1, 60), value_name = "DURATION")]
+        #[arg(long, value_parser = time_args::wait_seconds(1), value_name = "DURATION")]
         wait: Option<u32>,
     },
     /// Let a step that waits go on, or reject it.

@@ -12,6 +12,7 @@ use hub_core::error::{FieldError, code};
 use hub_core::id::{RequestId, ServiceName};
 use hub_core::message::{Fingerprint, IdempotencyKey};
 use hub_core::port::{Consistency, IdSource};
+use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use uuid::Uuid;
 
@@ -69,6 +70,21 @@ impl Params {
             self.invalid.push(format!("`{name}` must be {what}"));
         }
         value
+    }
+
+    /// Takes a time.
+    pub(crate) fn time(&mut self, name: &str) -> Option<Timestamp> {
+        let text = self.text(name)?;
+        let time = text.parse::<Timestamp>();
+        if let Err(error) = time {
+            // In a query, a plus sign stands for a space.
+            let has_lost_plus = text
+                .rsplit_once(' ')
+                .is_some_and(|(local, offset)| format!("{local}+{offset}").parse::<Timestamp>().is_ok());
+            let cause = if has_lost_plus { "has a +: write it as %2B".to_owned() } else { error.to_string() };
+            self.invalid.push(format!("`{name}` {cause}"));
+        }
+        time.ok()
     }
 
     /// Takes a number within bounds.
@@ -239,5 +255,17 @@ mod tests {
             assert_eq!(key(bad).unwrap_err().code(), code::BAD_REQUEST, "{bad}");
         }
         assert_eq!(idempotency_key(&HeaderMap::new()).unwrap(), None);
+    }
+
+    #[test]
+    fn a_time_in_a_query_is_refused_with_its_cause() {
+        let read = |value: &str| {
+            let mut params = Params::from_uri(&format!("/?after={value}").parse().unwrap()).unwrap();
+            params.time("after").ok_or_else(|| params.invalid.concat())
+        };
+
+        assert_eq!(read("2026-11-23T09:00:00%2B01:00"), Ok("2026-11-23T08:00:00Z".parse().unwrap()));
+        assert!(read("2026-11-23T09:00:00+01:00").unwrap_err().ends_with("write it as %2B"));
+        assert!(read("2026-11-23T09:00:00").unwrap_err().starts_with("`after` has no time zone"));
     }
 }

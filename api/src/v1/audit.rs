@@ -24,7 +24,6 @@ use crate::problem::Problem;
 
 const DEFAULT_LIMIT: u32 = 50;
 const MAX_LIMIT: u32 = 500;
-const TIME: &str = "a time as in 2026-11-23T08:55:00Z";
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new().routes(routes!(list))
@@ -110,8 +109,8 @@ async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -
         actor: params.text("actor").map(Arc::from),
         action: params.text("action").map(Arc::from),
         target: params.text("target").map(Arc::from),
-        after: params.parsed("after", TIME),
-        before: params.parsed("before", TIME),
+        after: params.time("after"),
+        before: params.time("before"),
     };
     let cursor = params.parsed::<Uuid>("cursor", "the `next_cursor` of the previous page");
     let limit = params.number("limit", 1, MAX_LIMIT).unwrap_or(DEFAULT_LIMIT);

@@ -16,7 +16,6 @@ use hub_core::id::MessageId;
 use hub_core::job::Action;
 use hub_core::message::{Filter, Record, Status};
 use hub_core::port::{Consistency, DeadLetterOutcome};
-use hub_core::time::Timestamp;
 use hub_types::command;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -26,7 +25,7 @@ use utoipa_axum::routes;
 use super::access::require_access;
 use super::control::ChangeRequest;
 use super::message::{
-    MessagePage, MessageView, Narrowing, READERS, TIME, authorize_change, conflict, find, list_query, search,
+    MessagePage, MessageView, Narrowing, READERS, authorize_change, conflict, find, list_query, search,
     search_response, show,
 };
 use crate::extract::{Caller, Params, message_id};
@@ -84,8 +83,7 @@ pub struct DeadLetterView {
 )]
 async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -> Result<Response, Problem> {
     let cause = groups::CauseFilter::from_params(&mut params, &caller)?;
-    let [died_after, died_before] =
-        ["died_after", "died_before"].map(|name| params.parsed::<Timestamp>(name, TIME));
+    let [died_after, died_before] = ["died_after", "died_before"].map(|name| params.time(name));
     let mut query = list_query(&hub, params, &caller, "service", Some(Status::DeadLetter)).await?;
     query.filter = Filter { dead_reason: cause.reason, error: cause.error.clone(), ..query.filter };
 

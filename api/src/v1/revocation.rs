@@ -146,7 +146,7 @@ async fn revoke(
     body: Body,
 ) -> Result<Response, Problem> {
     change.caller.require(Scope::ClusterAdmin)?;
-    let until: Option<Timestamp> = params.parsed("issued_until", "a time as in 2026-11-23T08:55:00Z");
+    let until = params.time("issued_until");
     if until.is_some_and(|until| until > hub.clock.now()) {
         params.invalid("`issued_until` is in the future");
     }

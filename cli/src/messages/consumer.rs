@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::arg_parsers::json_text;
 use crate::output::Column;
-use crate::time_args::seconds_between;
+use crate::time_args::{seconds_between, wait_seconds};
 use crate::{Failure, Output, completers};
 
 #[derive(Debug, Subcommand)]
@@ -26,7 +26,7 @@ pub(super) enum Command {
         #[arg(long, value_parser = seconds_between(1, 300), value_name = "DURATION")]
         lease: Option<u32>,
         /// How long to wait for the first message, up to 1m [default: 0s].
-        #[arg(long, value_parser = seconds_between(0, 60), value_name = "DURATION")]
+        #[arg(long, value_parser = wait_seconds(0), value_name = "DURATION")]
         wait: Option<u32>,
     },
     /// End a pulled or deferred message as delivered.

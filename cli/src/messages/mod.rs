@@ -49,7 +49,7 @@ enum Command {
         /// The message.
         id: MessageId,
         /// First wait until it has ended or is a dead letter, for up to 1m.
-        #[arg(long, value_parser = time_args::seconds_between(0, 60), value_name = "DURATION")]
+        #[arg(long, value_parser = time_args::wait_seconds(0), value_name = "DURATION")]
         wait: Option<u32>,
     },
     /// List messages, newest first.

@@ -58,7 +58,7 @@ pub(super) struct Send {
     #[arg(long, value_name = "ID", conflicts_with = "file")]
     replaces: Option<MessageId>,
     /// Wait for the target's reply, for up to 1m. Exit code 1 if the message fails, 4 if it is still open.
-    #[arg(long, value_parser = time_args::seconds_between(1, 60), value_name = "DURATION", conflicts_with = "file")]
+    #[arg(long, value_parser = time_args::wait_seconds(1), value_name = "DURATION", conflicts_with = "file")]
     wait: Option<u32>,
     /// Keep the target's reply, so that `messages get` shows it.
     #[arg(long)]

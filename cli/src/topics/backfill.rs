@@ -229,6 +229,6 @@ mod tests {
 
         assert_eq!(day / 60, 24 * 60);
         assert_eq!(parse_since("2026-11-23T09:00:00Z"), time_args::parse_timestamp("2026-11-23T09:00:00Z"));
-        assert!(parse_since("2026-11-23").unwrap_err().contains("RFC 3339"));
+        assert!(parse_since("2026-11-23").unwrap_err().contains("has no time zone"));
     }
 }

@@ -13,6 +13,7 @@ use super::{Extras, HoldKind, IdempotencyKey, Limits, NewMessage, Priority};
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
 use crate::json::{self, JsonError, RootKind};
+use crate::parse::quotes_hint;
 use crate::registry::{is_path, is_short_text};
 use crate::time::Timestamp;
 
@@ -252,11 +253,14 @@ fn parse_field(input: &mut MessageInput, name: &str, value: &str) -> Result<(), 
     } = input;
     let is_null = value == "null";
     let invalid = |detail: &str| FieldError::invalid(json::pointer(name), detail);
-    let string = || serde_json::from_str::<Option<String>>(value).map_err(|_| invalid("must be a string"));
+    let string = || {
+        serde_json::from_str::<Option<String>>(value)
+            .map_err(|_| invalid(&format!("must be a string{}", quotes_hint::<String>(value))))
+    };
     let integer = || match json::parse_integer(value).map(i64::try_from) {
         Some(Ok(number)) => Ok(Some(number)),
         _ if is_null => Ok(None),
-        _ => Err(invalid("must be a whole number")),
+        _ => Err(invalid(&format!("must be a whole number{}", quotes_hint::<i64>(value)))),
     };
     match name {
         "sender_service" => *sender_service = string()?,
@@ -280,7 +284,8 @@ fn parse_field(input: &mut MessageInput, name: &str, value: &str) -> Result<(), 
         "ordering_key" => *ordering_key = string()?,
         "tenant" => *tenant = string()?,
         "keep_reply" => {
-            *keep_reply = serde_json::from_str(value).map_err(|_| invalid("must be true or false"))?;
+            *keep_reply = serde_json::from_str(value)
+                .map_err(|_| invalid(&format!("must be true or false{}", quotes_hint::<bool>(value))))?;
         }
         _ if !UNSUPPORTED_FIELDS.contains(&name) => return Err(invalid("is not a known field")),
         _ if !is_null => return Err(FieldError::unsupported(json::pointer(name))),
@@ -457,10 +462,10 @@ impl Validator<'_> {
                 self.reject(pointer, format!("cannot be combined with {}", at.trim_start_matches('/')));
                 None
             }
-            ((pointer, Some(text)), _) => match text.parse() {
+            ((pointer, Some(text)), _) => match text.parse::<Timestamp>() {
                 Ok(time) => Some((time, pointer)),
-                Err(_) => {
-                    self.reject(pointer, "must be a time such as 2026-11-23T08:55:00Z");
+                Err(error) => {
+                    self.reject(pointer, error.to_string());
                     None
                 }
             },

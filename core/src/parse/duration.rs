@@ -4,30 +4,38 @@ use std::time::Duration;
 
 use super::value;
 
-/// A span of time as people write it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ParsedDuration {
-    /// Its length.
-    pub length: Duration,
-    /// What else may have been meant, and how to write either.
-    pub ambiguity: Option<String>,
-}
-
-/// A span such as `250ms`, `30s`, `2h 30m` or `7d`; a number without a unit is in seconds.
+/// A span such as `250ms`, `30s`, `2h 30m` or `7d`. Only 0 needs no unit.
 ///
 /// # Errors
 /// Says what the text must be.
-pub fn duration(text: &str) -> Result<ParsedDuration, String> {
+pub fn duration(text: &str) -> Result<Duration, String> {
     let text = value(text);
-    let expected = || "must be a duration such as 250ms, 30s or 7d".to_owned();
-    let is_bare = text.chars().all(|c| c.is_ascii_digit() || c == '.');
-    let plain = if is_bare { format!("{text}s") } else { normalize_units(text) };
-    let length = humantime::parse_duration(&plain).map_err(|_| expected())?;
-    let ambiguity = units(text).any(|(_, unit)| unit == "M").then(|| {
+    let length = duration_or_seconds(text)?;
+    if is_bare(text) && !length.is_zero() {
+        return Err(format!("{text} has no unit: write {text}s for seconds, or use ms, m, h or d"));
+    }
+    Ok(length)
+}
+
+/// The same, where a number without a unit is known to be in seconds.
+///
+/// # Errors
+/// Says what the text must be.
+pub fn duration_or_seconds(text: &str) -> Result<Duration, String> {
+    let text = value(text);
+    let plain = if is_bare(text) { format!("{text}s") } else { normalize_units(text) };
+    let length = humantime::parse_duration(&plain)
+        .map_err(|_| "must be a duration such as 250ms, 30s or 7d".to_owned())?;
+
+    if units(text).any(|(_, unit)| unit == "M") {
         let [minutes, months] = ["m", "mo"].map(|unit| text.replace('M', unit));
-        format!("{text} is in months: write {minutes} for minutes, or {months} for months")
-    });
-    Ok(ParsedDuration { length, ambiguity })
+        return Err(format!("{text} is ambiguous: write {minutes} for minutes, or {months} for months"));
+    }
+    Ok(length)
+}
+
+fn is_bare(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_digit() || c == '.')
 }
 
 /// Splits the text at its units. Each item is what comes before a unit, and the unit itself.
@@ -46,11 +54,10 @@ fn units(text: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// The text with its units in lower case, except for `M`, which has always meant months.
+/// The text with its units in lower case.
 fn normalize_units(text: &str) -> String {
     units(text).fold(String::new(), |joined, (before, unit)| {
         let unit = match unit.to_lowercase().as_str() {
-            "m" => unit.to_owned(),
             "mo" | "mos" => "months".to_owned(),
             // The Greek letter and the micro sign look the same.
             "\u{3bc}s" | "\u{b5}s" => "us".to_owned(),

@@ -8,11 +8,13 @@ mod address;
 mod amount;
 mod duration;
 mod json;
+mod quotes;
 
 pub use address::{base_url, server_url};
 pub use amount::{boolean, number, size};
-pub use duration::{ParsedDuration, duration};
+pub use duration::{duration, duration_or_seconds};
 pub use hub_types::parse::{
     EncodingError, MIN_KEY_BYTES, keys, list, path, secret, text, token, utf8, value,
 };
 pub use json::json;
+pub use quotes::quotes_hint;

@@ -128,6 +128,11 @@ fn parse_cron(expression: &str) -> Result<Cron, FieldError> {
         return Err(invalid(&format!("must be at most {MAX_CRON_BYTES} bytes")));
     }
     let mut fields: Vec<&str> = expression.split_whitespace().collect();
+    if let Some(zone) = zone_among(&fields) {
+        return Err(invalid(&format!(
+            "has the time zone {zone}: remove it there, and give it as time_zone (--time-zone in the command line)"
+        )));
+    }
     let rule = match fields.as_slice() {
         // A fixed hour that daylight saving skips or doubles fires once.
         [_, hour, _, _, _] if !hour.contains(['*', '/']) => FixedTimeRule::All,
@@ -160,6 +165,13 @@ fn parse_cron(expression: &str) -> Result<Cron, FieldError> {
         Ok(_) => Ok(cron),
         Err(_) => Err(invalid("never fires: the calendar has no such day")),
     }
+}
+
+/// The zone that other crons take as `CRON_TZ=ZONE` before an expression, or as a field after it.
+fn zone_among<'a>(fields: &[&'a str]) -> Option<&'a str> {
+    let assigned = fields.first()?.split_once('=').filter(|(name, _)| matches!(*name, "CRON_TZ" | "TZ"));
+    let last = fields.last().filter(|last| fields.len() != CRON_FIELDS.len() && find_zone(last).is_ok());
+    assigned.map(|(_, zone)| zone).or_else(|| last.copied())
 }
 
 /// Whether a day of week has a form such as `1-5L`. The parser reads that as five days of each month, and a
@@ -476,6 +488,11 @@ mod tests {
         for (timing, pointer, cause) in [
             (cron("0 0 30 2 *", "UTC"), "/cron", "never fires"),
             (cron("0 0 0 * * *", "UTC"), "/cron", "five fields"),
+            (cron("CRON_TZ=Europe/Berlin 0 2 * * *", "UTC"), "/cron", "Europe/Berlin: remove it there, and"),
+            (cron("TZ=Asia/Tokyo\n@daily", "UTC"), "/cron", "the time zone Asia/Tokyo"),
+            (cron("0 0 * * * UTC", "UTC"), "/cron", "give it as time_zone"),
+            (cron("@daily Europe/Berlin", "UTC"), "/cron", "give it as time_zone"),
+            (cron("0 0 0 * * MON", "UTC"), "/cron", "for seconds"),
             (cron("@reboot", "UTC"), "/cron", "five fields"),
             (cron("0 24 * * *", "UTC"), "/cron", r#""24" in the place of the hour (0-23)"#),
             (cron("0 22-2 * * *", "UTC"), "/cron", "cannot wrap around: split it, as in 22-23,0-2"),

@@ -100,11 +100,26 @@ impl fmt::Display for Timestamp {
     }
 }
 
+/// Why a text is not a time. It reads as the end of a sentence that begins with the field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TimeError {
+    /// A date or a local time, which is another moment in each zone.
+    #[error("has no time zone: write it as 2026-11-23T08:55:00Z for UTC, or with an offset such as +01:00")]
+    NoZone,
+    /// Anything else.
+    #[error("must be a time such as 2026-11-23T08:55:00Z")]
+    Malformed,
+}
+
 impl FromStr for Timestamp {
-    type Err = jiff::Error;
+    type Err = TimeError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let date = text.parse::<jiff::Timestamp>()?;
+        let date =
+            text.parse::<jiff::Timestamp>().map_err(|_| match text.parse::<jiff::civil::DateTime>() {
+                Ok(_) => TimeError::NoZone,
+                Err(_) => TimeError::Malformed,
+            })?;
         Ok(Self::from_date(Self::from_millis(date.as_millisecond())))
     }
 }
@@ -140,5 +155,15 @@ mod tests {
         assert_eq!(time.to_string(), "2026-11-23T08:55:00.123Z");
         assert_eq!(time.to_string().parse::<Timestamp>().unwrap(), time);
         assert_eq!(Timestamp::MAX.to_string().parse::<Timestamp>().unwrap(), Timestamp::MAX);
+    }
+
+    #[test]
+    fn a_time_without_a_zone_is_told_apart_from_other_text() {
+        for text in ["2026-11-23T08:55:00", "2026-11-23 08:55", "2026-11-23"] {
+            assert_eq!(text.parse::<Timestamp>(), Err(TimeError::NoZone), "{text}");
+        }
+        for text in ["tomorrow", "23.11.2026", "2026-13-01T08:55:00Z"] {
+            assert_eq!(text.parse::<Timestamp>(), Err(TimeError::Malformed), "{text}");
+        }
     }
 }

@@ -37,7 +37,7 @@ pub use sections::{
     Rest, RestTls, SECTIONS, Targets,
 };
 pub use validate::{is_safe_for_keys, with_key_file};
-pub use value::{ByteSize, HostPort, Raw, Secret, Setting};
+pub use value::{ByteSize, HostPort, Raw, Seconds, Secret, Setting};
 pub use web_origin::WebOrigin;
 
 /// The file that is read when no other is named, if it exists.

@@ -57,8 +57,6 @@ impl<'a> Reader<'a> {
     pub(super) fn take<T: Setting>(&mut self, section: &str, name: &str, default: &str) -> Option<T> {
         let path = format!("{section}.{name}");
         if let Some(Effective { raw, source }) = self.values.get(&path) {
-            let warning = T::warning(raw).map(|warning| Problem::new(&path, source.clone(), warning));
-            self.diagnostics.warnings.extend(warning);
             match T::parse(raw) {
                 Ok(value) => return Some(value),
                 Err(detail) => self.diagnostics.problems.push(Problem::new(&path, source.clone(), detail)),

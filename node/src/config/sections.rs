@@ -21,7 +21,7 @@ use super::enums::{LogFormat, RaftProfile};
 use super::issuers::{Grants, Issuers};
 use super::level::LogLevel;
 use super::schema::settings;
-use super::value::{ByteSize, HostPort, Secret};
+use super::value::{ByteSize, HostPort, Seconds, Secret};
 use super::web_origin::WebOrigin;
 
 settings! {
@@ -304,7 +304,7 @@ settings! {
     /// nodes the same values: the leader's apply.
     breakers: Breakers {
         /// How long a breaker stays open the first time, in whole seconds: 1s to 1h.
-        timeout: Duration = reload "60s" as "CIRCUIT_BREAKER_TIMEOUT",
+        timeout: Seconds = reload "60s" as "CIRCUIT_BREAKER_TIMEOUT",
         /// How many failures in a row open a breaker.
         threshold: u32 = reload "5" as "CIRCUIT_BREAKER_THRESHOLD",
     }
@@ -313,7 +313,7 @@ settings! {
     transactions: Transactions {
         /// How long a transaction may stay open if it sets no time of its own, in whole seconds: 1s to 1d.
         /// Then it is rolled back.
-        timeout: Duration = reload "60s" as "TRANSACTION_TIMEOUT",
+        timeout: Seconds = reload "60s" as "TRANSACTION_TIMEOUT",
         /// Limit on open transactions in the whole cluster. Others get 429.
         max_open: u64 = reload "10000",
     }
@@ -459,7 +459,7 @@ impl Breakers {
     /// What holds for services without settings of their own.
     #[must_use]
     pub fn defaults(&self) -> breaker::Config {
-        let reset_timeout_s = u32::try_from(self.timeout.as_secs()).unwrap_or(u32::MAX);
+        let reset_timeout_s = u32::try_from(self.timeout.0.as_secs()).unwrap_or(u32::MAX);
         let blank = breaker::Config::default();
         breaker::Config {
             reset_timeout_s,

@@ -22,6 +22,7 @@ use super::value::{HostPort, Secret};
 
 /// The largest content that still fits a log entry together with its metadata.
 const MAX_CONTENT_BYTES: u64 = 3 << 20;
+const MIB: u64 = 1 << 20;
 
 const KEYS_DETAIL: &str =
     "must be an https URL (http only on loopback: anyone who can change the keys can impersonate any caller)";
@@ -177,6 +178,12 @@ fn check_ranges(config: &Config, validator: &mut Validator<'_>) {
     validator.count("messages.backlog_limit", config.messages.backlog_limit, 1, 1 << 40);
     validator.count("messages.backlog_bytes", config.messages.backlog_bytes.0, 0, 1 << 50);
     validator.duration("messages.backlog_age", config.messages.backlog_age, Duration::ZERO, 365 * DAY);
+    let reserve = !matches!(config.messages.min_free_disk.0, 1..MIB);
+    validator.require(
+        reserve,
+        "messages.min_free_disk",
+        "must be 0, or at least 1MiB: a bare number is in bytes",
+    );
     validator.count("messages.min_free_percent", config.messages.min_free_percent.into(), 0, 99);
     validator.count("delivery.max_retries", config.delivery.max_retries.into(), 0, 100);
     if let Some(count) = config.delivery.slots {
@@ -193,11 +200,11 @@ fn check_ranges(config: &Config, validator: &mut Validator<'_>) {
     }
     validator.count("delivery.health_checks", wide(config.delivery.health_checks), 1, 10_000);
     validator.duration("delivery.connect_timeout", config.delivery.connect_timeout, second / 10, 60 * second);
-    validator.duration("breakers.timeout", config.breakers.timeout, second, 3600 * second);
-    let whole = config.breakers.timeout.subsec_nanos() == 0;
+    validator.duration("breakers.timeout", config.breakers.timeout.0, second, 3600 * second);
+    let whole = config.breakers.timeout.0.subsec_nanos() == 0;
     validator.require(whole, "breakers.timeout", "must be whole seconds");
     validator.count("breakers.threshold", config.breakers.threshold.into(), 1, 1_000);
-    let timeout = config.transactions.timeout;
+    let timeout = config.transactions.timeout.0;
     validator.duration("transactions.timeout", timeout, second, 24 * 3600 * second);
     validator.require(timeout.subsec_nanos() == 0, "transactions.timeout", "must be whole seconds");
     validator.count("transactions.max_open", config.transactions.max_open, 1, 100_000);

@@ -94,10 +94,6 @@ pub trait Setting: Clone + PartialEq {
     const SECRET: bool = false;
     /// Whether it names a file or a folder.
     const PATH: bool = false;
-    /// A warning if a valid value may not be what was intended.
-    fn warning(_raw: &Raw) -> Option<String> {
-        None
-    }
     /// Parses the value; the error says what it must be.
     ///
     /// # Errors
@@ -174,11 +170,18 @@ impl Setting for Mode {
 impl Setting for Duration {
     const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
-        parse::duration(&raw.single("a duration such as 250ms, 30s or 7d")?).map(|span| span.length)
+        parse::duration(&raw.single("a duration such as 250ms, 30s or 7d")?)
     }
+}
 
-    fn warning(raw: &Raw) -> Option<String> {
-        parse::duration(&raw.text()).ok()?.ambiguity
+/// A duration whose description says that it is in seconds, so that it needs no unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seconds(pub Duration);
+
+impl Setting for Seconds {
+    const FORM: ValueKind = ValueKind::Text;
+    fn parse(raw: &Raw) -> Result<Self, String> {
+        parse::duration_or_seconds(&raw.single("a duration such as 30s or 5m")?).map(Self)
     }
 }
 
@@ -208,9 +211,6 @@ impl<T: Setting> Setting for Option<T> {
     const FORM: ValueKind = T::FORM;
     const SECRET: bool = T::SECRET;
     const PATH: bool = T::PATH;
-    fn warning(raw: &Raw) -> Option<String> {
-        T::warning(raw)
-    }
     fn parse(raw: &Raw) -> Result<Self, String> {
         if is_empty(raw) { Ok(None) } else { T::parse(raw).map(Some) }
     }

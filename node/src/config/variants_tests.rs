@@ -66,7 +66,9 @@ const EQUIVALENTS: &[(&str, &str, &[&str])] = &[
     ("MESSAGE_HUB_RAFT__PROFILE", "wan", &["WAN", "Wan"]),
     ("TRANSACTION_TIMEOUT", "30s", &["30", "30 s", "30S", "30sec", "30 Seconds", "0.5m", "30000ms"]),
     ("CIRCUIT_BREAKER_TIMEOUT", "90s", &["90", "1m30s", "1m 30s", "1.5m", "1 Min 30 Sec"]),
-    ("MESSAGE_HUB_MESSAGES__RETENTION", "7d", &["1w", "7D", "7 days", "168h", "604800"]),
+    ("MESSAGE_HUB_MESSAGES__RETENTION", "7d", &["1w", "7D", "7 days", "168h", "604800s"]),
+    ("MESSAGE_HUB_MESSAGES__RETENTION", "5months", &["5mo", "5 MO"]),
+    ("MESSAGE_HUB_NODE__DRAIN_DELAY", "0s", &["0"]),
     ("MAX_CONTENT_BYTES", "1MiB", &["1Mi", "1M", "1m", "1mib", "1 MiB", "1024k", "1048576", "1_048_576"]),
     ("MAX_CONTENT_BYTES", "1536KiB", &["1.5MiB", "1.5 mib", "1.50M"]),
     ("MAX_CONTENT_BYTES", "2MB", &["2mb", "2 MB", "2000kB", "2000000", "2000000 bytes"]),
@@ -96,6 +98,9 @@ const REJECTED: &[(&str, &str, &str)] = &[
     ("LOG_LEVEL", "very_loud", "must be error, warn, info, debug or trace, not very_loud"),
     ("LOG_LEVEL", "info,hub_rafts", "not hub_rafts"),
     ("TRANSACTION_TIMEOUT", "half an hour", "must be a duration such as"),
+    ("MESSAGE_HUB_MESSAGES__RETENTION", "7", "7 has no unit: write 7s for seconds"),
+    ("MESSAGE_HUB_MESSAGES__RETENTION", "5M", "write 5m for minutes, or 5mo for months"),
+    ("MESSAGE_HUB_MESSAGES__MIN_FREE_DISK", "500", "a bare number is in bytes"),
     ("TRANSACTION_TIMEOUT", "1,5m", "must be a duration such as"),
     ("TRANSACTION_TIMEOUT", "PT30S", "must be a duration such as"),
     ("TRANSACTION_TIMEOUT", "00:00:30", "must be a duration such as"),
@@ -353,14 +358,16 @@ fn a_key_also_counts_as_it_was_written() {
 }
 
 #[test]
-fn months_and_single_underscores_are_accepted_with_a_warning() {
-    let months = with(&[("MESSAGE_HUB_MESSAGES__RETENTION", "5M")]).unwrap();
-    assert_eq!(months.config.messages.retention.as_secs(), 5 * 2_630_016);
-    let message = months.warnings.first().unwrap().to_string();
-    assert!(message.contains("write 5m for minutes, or 5mo for months"), "{message}");
-    let same = with(&[("MESSAGE_HUB_MESSAGES__RETENTION", "5mo")]).unwrap();
-    assert!(same.warnings.is_empty() && same.config.messages.retention == months.config.messages.retention);
+fn a_duration_without_a_unit_is_refused_with_its_line() {
+    let file = file(b"[messages]\nretention = 7\n");
+    let error =
+        load(&Inputs { file: Some(file.path().into()), ..Inputs::default() }).unwrap_err().to_string();
 
+    assert!(error.contains("messages.retention: 7 has no unit") && error.contains("line 2"), "{error}");
+}
+
+#[test]
+fn single_underscores_are_accepted_and_yield_to_the_documented_name() {
     let level = |pairs: &[(&str, &str)]| {
         let loaded = with(pairs).unwrap();
         (loaded.config.log.level.to_string(), loaded.warnings.len())

@@ -161,7 +161,7 @@ fn options(config: &Config) -> Options {
         backlog: config.messages.backlog(),
         dead_letter_bytes: config.messages.dead_letter_byte_limit(),
         retention: config.messages.retention,
-        transaction_timeout: config.transactions.timeout,
+        transaction_timeout: config.transactions.timeout.0,
         max_transactions: config.transactions.max_open,
         saga_limits: hub_core::saga::Limits {
             open: config.sagas.max_open,

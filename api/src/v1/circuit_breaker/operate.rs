@@ -13,7 +13,6 @@ use hub_core::control::{BreakerChange, BreakerCommand, Command, Reply};
 use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
 use hub_core::port::Consistency;
-use hub_core::time::Timestamp;
 use hub_types::breaker::{ModeInput, ResetInput};
 
 use super::live::ejected_instances;
@@ -277,7 +276,7 @@ async fn set_mode(
     params.finish()?;
     let parse = |reader: &mut Reader<'_, '_, '_>| ModeInput {
         reason: read_reason(reader),
-        until: read_until(reader),
+        until: reader.parsed("until"),
     };
     let ModeInput { reason, until } =
         parse_optional_body(hub, change, body, parse).await?.unwrap_or_default();
@@ -315,12 +314,4 @@ pub(super) fn read_reason(reader: &mut Reader<'_, '_, '_>) -> Option<String> {
         reader.invalid("reason", format!("must be 1 to {MAX_REASON_BYTES} bytes without control characters"));
     }
     Some(reason.into())
-}
-
-fn read_until(reader: &mut Reader<'_, '_, '_>) -> Option<Timestamp> {
-    let until = reader.text("until")?.parse().ok();
-    if until.is_none() {
-        reader.invalid("until", "must be a time such as 2026-11-23T08:55:00Z");
-    }
-    until
 }

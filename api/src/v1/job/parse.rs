@@ -119,7 +119,6 @@ fn action(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Option<JobAction> {
 
 fn filter(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> JobFilter {
     const NAME: &str = "must be a service's name";
-    const TIME: &str = "must be a time such as 2026-11-23T08:55:00Z";
 
     // The fields of the other kind stay unread, and so count as unknown.
     let of_kind = match kind {
@@ -127,8 +126,8 @@ fn filter(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> JobFilter {
             let valid = format!("must be {}", one_of(DeadReason::ALL.map(DeadReason::as_str)));
             JobFilter {
                 reason: parsed(reader, "reason", &valid).map(DeadReason::as_str).map(String::from),
-                died_after: parsed(reader, "died_after", TIME),
-                died_before: parsed(reader, "died_before", TIME),
+                died_after: reader.parsed("died_after"),
+                died_before: reader.parsed("died_before"),
                 ..JobFilter::default()
             }
         }
@@ -136,8 +135,8 @@ fn filter(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> JobFilter {
             let valid = format!("must be {}", one_of(Status::ALL.map(Status::as_str)));
             JobFilter {
                 status: parsed(reader, "status", &valid).map(Status::as_str).map(String::from),
-                created_after: parsed(reader, "created_after", TIME),
-                created_before: parsed(reader, "created_before", TIME),
+                created_after: reader.parsed("created_after"),
+                created_before: reader.parsed("created_before"),
                 ..JobFilter::default()
             }
         }

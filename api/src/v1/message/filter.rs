@@ -19,8 +19,6 @@ pub(crate) const MAX_LIMIT: u32 = 500;
 const MAX_LABEL_LEN: usize = 255;
 /// The format of a parameter that names a service.
 pub(crate) const NAME: &str = "a service's name";
-/// The format of a parameter that is a time.
-pub(crate) const TIME: &str = "a time as in 2026-11-23T08:55:00Z";
 
 /// A parsed query.
 #[derive(Debug)]
@@ -71,8 +69,8 @@ pub(crate) async fn list_query(
         message_type: label(&mut params, "message_type"),
         tenant: tenant(&mut params),
         correlation_id: label(&mut params, "correlation_id"),
-        created_after: params.parsed("created_after", TIME),
-        created_before: params.parsed("created_before", TIME),
+        created_after: params.time("created_after"),
+        created_before: params.time("created_before"),
         ..visible
     };
     let after = params.parsed::<MessageId>("cursor", "the `next_cursor` of the previous page").map(Cursor);

@@ -14,7 +14,7 @@ mod waiting;
 use std::sync::Arc;
 
 pub use batch::{BatchInput, BatchItem, BatchView};
-pub(super) use filter::{ListQuery, MAX_LIMIT, NAME, READERS, TIME, label, list_query, visible_messages};
+pub(super) use filter::{ListQuery, MAX_LIMIT, NAME, READERS, label, list_query, visible_messages};
 pub use hub_types::message::{AttemptView, MessagePage, MessageView, WaitingFor};
 pub(super) use read::{authorize_change, conflict, explain_wait, find, no_message, require_visible, show};
 pub(super) use search::{Narrowing, search};

@@ -48,21 +48,21 @@ pub(super) fn read(
     subscription: SubscriptionInput,
     now: Timestamp,
 ) -> SubscribeInput {
-    let since = reader.text("since").map(|text| text.parse::<Timestamp>().ok());
+    let since = reader.text("since").map(|text| text.parse::<Timestamp>());
     let rate_per_second = reader.number("rate_per_second", 1, MAX_PER_SECOND);
     let dry_run = reader.typed("dry_run", "true or false");
 
     match since {
-        Some(Some(since)) if since > now.plus(MAX_CLOCK_SKEW) => {
+        Some(Ok(since)) if since > now.plus(MAX_CLOCK_SKEW) => {
             reader.invalid("since", "is in the future: leave it out to get the publications from now on");
         }
-        Some(None) => reader.invalid("since", "must be a time such as 2026-11-23T08:55:00Z"),
+        Some(Err(error)) => reader.invalid("since", error.to_string()),
         None if rate_per_second.is_some() || dry_run == Some(true) => {
             reader.invalid("since", "is required with `rate_per_second` and `dry_run`");
         }
         _ => {}
     }
-    SubscribeInput { subscription, since: since.flatten(), rate_per_second, dry_run }
+    SubscribeInput { subscription, since: since.and_then(Result::ok), rate_per_second, dry_run }
 }
 
 /// Counts the publications that the subscriber would get.
