@@ -381,6 +381,12 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         self.fields.is_empty()
     }
 
+    /// Whether the object has this field, even as `null`, and it has not been read yet.
+    #[must_use]
+    pub fn has(&self, name: &str) -> bool {
+        self.fields.iter().any(|(key, _)| key == name)
+    }
+
     /// Whether nothing has been reported so far.
     #[must_use]
     pub fn has_no_errors(&self) -> bool {

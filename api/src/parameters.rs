@@ -15,6 +15,31 @@ pub(crate) struct ReasonHeader;
 /// `Idempotency-Key` of a change to the control state.
 pub(crate) struct IdempotencyKeyHeader;
 
+/// `manifest` and `take_over`: the values of a call are a manifest's.
+pub(crate) struct ManifestParams;
+
+/// `prune`: a manifest removes what it has set.
+pub(crate) struct PruneParam;
+
+impl IntoParams for ManifestParams {
+    fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
+        let flag =
+            |name, text| optional(name, ParameterIn::Query, text, Object::with_type(Type::Boolean).into());
+        let manifest = "With an operator's scope, the values are those of the manifest with the given `label`. \
+                        They replace its earlier ones, and override the service's own.";
+        let take_over = "With `manifest`: change it even if it carries another label.";
+        [flag("manifest", manifest), flag("take_over", take_over)].concat()
+    }
+}
+
+impl IntoParams for PruneParam {
+    fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
+        let description = "With an operator's scope: remove it as the manifest with this label. That is refused \
+                           if it would undo the decision of an operator or another manifest.";
+        optional("prune", ParameterIn::Query, description, Object::with_type(Type::String).into())
+    }
+}
+
 impl IntoParams for ConsistencyParam {
     fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
         let description = "`stale`: this node's own state, which may lag; default `linearizable`.";

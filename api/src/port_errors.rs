@@ -7,6 +7,7 @@ use hub_core::breaker::Refused;
 use hub_core::control::Refusal;
 use hub_core::error::{FieldError, code};
 use hub_core::job::MAX_RUNNING;
+use hub_core::ownership::Conflict;
 use hub_core::port::{AcceptRefusal, BacklogBound, ClusterError, ProposeError, ReadError, StoreError};
 use hub_core::registry::DeliveryMode;
 use hub_core::topic::MAX_SUBSCRIBERS;
@@ -174,11 +175,18 @@ impl From<Refusal> for Problem {
             Refusal::SecretMismatch => {
                 Self::new(code::SECRET_MISMATCH, "`signing_secret` is not a valid secret of this service")
             }
+            Refusal::Owner(conflict) => conflict.into(),
             Refusal::IdentityTaken | Refusal::Breaker(_) => {
                 tracing::error!("an API request was refused as if it came from a node");
                 Self::internal()
             }
         }
+    }
+}
+
+impl From<Conflict> for Problem {
+    fn from(conflict: Conflict) -> Self {
+        Self::new(code::OTHER_OWNER, format!("nothing was changed: {conflict}"))
     }
 }
 

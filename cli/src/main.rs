@@ -40,6 +40,7 @@ mod migrate;
 mod name_use;
 mod output;
 mod overview;
+mod owners;
 mod pages;
 mod participant;
 mod queues;

@@ -1,18 +1,20 @@
 //! `schedules`: sends messages at fixed times.
 
-use clap::{ArgGroup, Subcommand};
+use std::collections::BTreeMap;
+
+use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
-use hub_core::error::code;
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::schedule::MAX_INTERVAL_S;
-use message_hub_client::{Answer, Call, Client, Error, MessageInput};
+use message_hub_client::{Answer, Call, Error};
 use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::arg_parsers::json_text;
 use super::args::ClientArgs;
 use super::messages::PageArgs;
 use super::output::Column;
-use super::{Failure, Output, completers, output, time_args};
+use super::{Failure, Output, completers, output, owners, time_args};
 
 const BASE: &str = "/api/v1/schedules";
 
@@ -51,6 +53,7 @@ const ITEM: &[Column] = &[
     ("last skipped", "/last_skip/scheduled_at"),
     ("why", "/last_skip/reason"),
     ("disabled by an operator", "/disabled_by_operator"),
+    ("set by", "/owners"),
 ];
 
 /// Send messages at fixed times.
@@ -65,11 +68,22 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create or replace a schedule. What you leave out goes back to its default.
+    /// Create a schedule, or change what you name.
+    ///
+    /// With the scope messages:admin, these values override those of a manifest and of the service itself,
+    /// until you give them back with `schedules unset`.
     #[command(
         after_help = "Example:\n  message-hub schedules set nightly --cron '30 2 * * *' --time-zone Europe/Berlin --target demo --type report"
     )]
     Set(Box<SetArgs>),
+    /// Give back fields that you have set; those of a manifest or of the service apply again.
+    Unset {
+        #[command(flatten)]
+        name: ScheduleArg,
+        /// The fields; timing stands for --cron, --time-zone and --every.
+        #[arg(required = true, value_name = "FIELD", value_parser = ["timing", "message", "overlap", "catch_up", "enabled"])]
+        fields: Vec<String>,
+    },
     /// List schedules.
     List(PageArgs),
     /// Show a schedule with its next five runs.
@@ -116,8 +130,7 @@ struct SetArgs {
     message: MessageArgs,
 }
 
-#[derive(Debug, clap::Args, Serialize)]
-#[command(group(ArgGroup::new("when").required(true)))]
+#[derive(Debug, clap::Args)]
 struct TimingArgs {
     /// Minute, hour, day of month, month and day of week, in quotes; or @hourly, @daily, @weekly, @monthly,
     /// @yearly.
@@ -129,16 +142,16 @@ struct TimingArgs {
     /// An interval instead, e.g. 15m.
     #[arg(long = "every", group = "when", value_parser = time_args::seconds_between(1, MAX_INTERVAL_S), value_name = "DURATION")]
     every_seconds: Option<u32>,
-    /// Whether a run is sent while an earlier one is open [default: allow].
+    /// Whether a run is sent while an earlier one is open [default: as before, or allow].
     #[arg(long, value_parser = ["allow", "skip"])]
     overlap: Option<String>,
-    /// Which of the runs that are over a minute late is sent [default: last].
+    /// Which of the runs that are over a minute late is sent [default: as before, or last].
     #[arg(long, value_parser = ["last", "none"])]
     catch_up: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "Message", group(ArgGroup::new("to").required(true)))]
+#[command(next_help_heading = "Message")]
 struct MessageArgs {
     /// Target service.
     #[arg(long, group = "to", value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
@@ -148,10 +161,10 @@ struct MessageArgs {
     topic: Option<ServiceName>,
     /// Message type, e.g. report.build.
     #[arg(long = "type", value_name = "TYPE")]
-    message_type: String,
-    /// JSON; @FILE reads a file, - reads standard input.
-    #[arg(long, default_value = "{}", value_name = "JSON|@FILE|-", allow_hyphen_values = true)]
-    content: String,
+    message_type: Option<String>,
+    /// JSON; @FILE reads a file, - reads standard input [default: as before, or {}].
+    #[arg(long, value_name = "JSON|@FILE|-", allow_hyphen_values = true)]
+    content: Option<String>,
     /// A JSON object; @FILE reads a file.
     #[arg(long, value_name = "JSON|@FILE")]
     metadata: Option<String>,
@@ -169,29 +182,54 @@ struct MessageArgs {
     ttl: Option<u64>,
 }
 
-#[derive(Serialize)]
-struct ScheduleInput {
-    #[serde(flatten)]
-    timing: TimingArgs,
-    message: MessageInput,
+/// The members of a JSON object. Their values stay as they were written.
+type Members = BTreeMap<&'static str, Box<RawValue>>;
+
+/// Those of the members that have a value.
+fn named<const N: usize>(members: [(&'static str, Option<Box<RawValue>>); N]) -> Members {
+    members.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+fn raw(value: Option<impl Serialize>) -> Result<Option<Box<RawValue>>, Failure> {
+    value.map(|value| to_raw_value(&value)).transpose().map_err(Failure::failed)
 }
 
 impl MessageArgs {
-    fn into_input(self) -> Result<MessageInput, Failure> {
-        let metadata = self.metadata.map(|text| json_text("--metadata", &text)).transpose()?;
-        Ok(MessageInput {
-            sender_service: self.sender.as_ref().map(ToString::to_string),
-            target_service: self.target.as_ref().map(ToString::to_string),
-            topic: self.topic.as_ref().map(ToString::to_string),
-            message_type: Some(self.message_type),
-            content: Some(json_text("--content", &self.content)?.get().into()),
-            metadata: metadata.map(|json| json.get().into()),
-            ordering_key: self.ordering_key,
-            tenant: self.tenant,
-            ttl_seconds: self.ttl.map(i64::try_from).transpose().map_err(Failure::failed)?,
-            ..MessageInput::default()
-        })
+    fn into_members(self) -> Result<Members, Failure> {
+        let json =
+            |option, text: Option<String>| raw(text.map(|text| json_text(option, &text)).transpose()?);
+        Ok(named([
+            ("sender_service", raw(self.sender)?),
+            ("target_service", raw(self.target)?),
+            ("topic", raw(self.topic)?),
+            ("message_type", raw(self.message_type)?),
+            ("content", json("--content", self.content)?),
+            ("metadata", json("--metadata", self.metadata)?),
+            ("ordering_key", raw(self.ordering_key)?),
+            ("tenant", raw(self.tenant)?),
+            ("ttl_seconds", raw(self.ttl)?),
+        ]))
     }
+}
+
+/// The merge patch with what the options name. A `null` would give a field back.
+fn patch(timing: TimingArgs, message: MessageArgs) -> Result<String, Failure> {
+    let message = Some(message.into_members()?).filter(|members| !members.is_empty());
+    let members = named([
+        ("cron", raw(timing.cron)?),
+        ("time_zone", raw(timing.time_zone)?),
+        ("every_seconds", raw(timing.every_seconds)?),
+        ("overlap", raw(timing.overlap)?),
+        ("catch_up", raw(timing.catch_up)?),
+        ("message", raw(message)?),
+    ]);
+
+    if members.is_empty() {
+        let cure =
+            "name what changes. A new schedule needs --cron or --every, --target or --topic, and --type";
+        return Err(Failure::Usage(cure.to_owned()));
+    }
+    serde_json::to_string(&members).map_err(Failure::failed)
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
@@ -199,18 +237,17 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = args.client.output();
     match args.command {
         Command::Set(set) => {
-            let SetArgs { name, mut timing, dry_run, message } = *set;
-            if timing.cron.is_some() && timing.time_zone.is_none() {
-                timing.time_zone = current_zone(&client, &name).await?;
-            }
-            let body = serde_json::to_string(&ScheduleInput { timing, message: message.into_input()? })
-                .map_err(Failure::failed)?;
+            let SetArgs { name, timing, dry_run, message } = *set;
             let path = name.path(if dry_run { "?dry_run=true" } else { "" });
-            show(output, &client.send(Call::put(path).json(body)).await?)?;
+            show(output, &client.send(Call::patch(path).json(patch(timing, message)?)).await?)?;
             if dry_run {
                 output::note("dry run: nothing was stored");
             }
             Ok(())
+        }
+        Command::Unset { name, fields } => {
+            let fields = fields.iter().map(|field| if field == "timing" { "cron" } else { field.as_str() });
+            show(output, &client.send(Call::patch(name.path("")).json(owners::unset_patch(fields))).await?)
         }
         Command::List(page) => {
             let mut path = BASE.to_owned();
@@ -233,13 +270,6 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             output::note(&format!("deleted {}. The messages of earlier runs are still delivered", name.name));
             Ok(())
         }
-    }
-}
-
-async fn current_zone(client: &Client, name: &ScheduleArg) -> Result<Option<String>, Error> {
-    match client.send(Call::get(name.path(""))).await {
-        Err(Error::Refused(problem)) if problem.code == code::NO_SCHEDULE.to_string() => Ok(None),
-        response => Ok(output::parse(&response?.body)?["time_zone"].as_str().map(str::to_owned)),
     }
 }
 

@@ -22,6 +22,7 @@ pub mod log_throttle;
 pub mod membership;
 pub mod message;
 pub mod outlier;
+pub mod ownership;
 pub mod parse;
 pub mod port;
 pub mod registry;

@@ -100,13 +100,14 @@ const REGISTRATION: &[Code] = &[
     code::BREAKER_CONFIG,
     code::WRONG_MODE,
     code::SECRET_MISMATCH,
+    code::OTHER_OWNER,
     code::BRANCHES_OPEN,
     code::NAME_IN_USE,
     code::STORE_UNAVAILABLE,
 ];
 /// Changes of a service that can be guarded with its revision.
 const GUARDED: &[Code] = &[code::NO_SERVICE, code::NODE_BEHIND, code::REVISION, code::WRONG_MODE];
-const REMOVAL: &[Code] = &[code::BACKLOG_LEFT, code::BRANCHES_OPEN, code::NAME_IN_USE];
+const REMOVAL: &[Code] = &[code::BACKLOG_LEFT, code::BRANCHES_OPEN, code::NAME_IN_USE, code::OTHER_OWNER];
 const OWNERS: &[Scope] = &[Scope::ServicesRegister, Scope::ClusterAdmin];
 const VIEWERS: &[Scope] = &[Scope::ServicesRead, Scope::ClusterAdmin];
 const TOPIC_VIEWERS: &[Scope] =
@@ -301,17 +302,26 @@ fn topic_spec(operation: &str) -> Option<OperationSpec> {
         "deleteTopic" => {
             (TOPIC_MANAGERS, &[NO_BODY, CONTROL, CONTROL_WRITE, STORE, &[code::NO_TOPIC, code::NAME_IN_USE]])
         }
-        "subscribe" => (
+        "subscribe" | "patchSubscription" => (
             SUBSCRIBERS,
             &[
                 BODY,
                 CONTROL,
                 CONTROL_WRITE,
                 NAMES,
-                &[code::WRONG_MODE, code::TOO_MANY_SUBSCRIBERS, code::ACCESS_DENIED],
+                &[
+                    code::WRONG_MODE,
+                    code::TOO_MANY_SUBSCRIBERS,
+                    code::ACCESS_DENIED,
+                    code::NO_SUBSCRIPTION,
+                    code::OTHER_OWNER,
+                ],
             ],
         ),
-        "unsubscribe" => (SUBSCRIBERS, &[NO_BODY, CONTROL, CONTROL_WRITE, NAMES, &[code::NO_SUBSCRIPTION]]),
+        "unsubscribe" => (
+            SUBSCRIBERS,
+            &[NO_BODY, CONTROL, CONTROL_WRITE, NAMES, &[code::NO_SUBSCRIPTION, code::OTHER_OWNER]],
+        ),
         _ => return None,
     };
     Some(OperationSpec { scopes: Some(scopes), codes })
@@ -322,10 +332,12 @@ fn access_spec(operation: &str) -> Option<OperationSpec> {
     let (scopes, codes): (_, &'static [&'static [Code]]) = match operation {
         "listAccessRules" => (VIEWERS, &[CONTROL]),
         "getServiceAccess" | "getTopicAccess" => (VIEWERS, &[CONTROL, RULE]),
-        "putServiceAccess" | "putTopicAccess" => {
-            (OPERATORS, &[BODY, CONTROL, CONTROL_WRITE, &[code::NO_SERVICE]])
+        "putServiceAccess" | "putTopicAccess" | "patchServiceAccess" | "patchTopicAccess" => {
+            (OPERATORS, &[BODY, CONTROL, CONTROL_WRITE, &[code::NO_SERVICE, code::OTHER_OWNER]])
         }
-        "deleteServiceAccess" | "deleteTopicAccess" => (OPERATORS, &[NO_BODY, CONTROL, CONTROL_WRITE, RULE]),
+        "deleteServiceAccess" | "deleteTopicAccess" => {
+            (OPERATORS, &[NO_BODY, CONTROL, CONTROL_WRITE, RULE, &[code::OTHER_OWNER]])
+        }
         "listRevocations" => (OPERATORS, &[CONTROL]),
         "revokeTokens" => (OPERATORS, &[BODY, CONTROL, CONTROL_WRITE]),
         "liftRevocation" => (OPERATORS, &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::NO_REVOCATION]]),
@@ -377,17 +389,18 @@ fn schedule_spec(operation: &str) -> Option<OperationSpec> {
     let (scopes, codes): (_, &'static [&'static [Code]]) = match operation {
         "listSchedules" => (VIEWERS, &[CONTROL]),
         "getSchedule" => (VIEWERS, &[CONTROL, NAME]),
-        "putSchedule" => (
+        "putSchedule" | "patchSchedule" => (
             SENDERS,
             &[
                 BODY,
                 CONTROL,
                 CONTROL_WRITE,
-                &[code::TYPE_REFUSED, code::ACCESS_DENIED, code::TOO_MANY_SCHEDULES],
+                NAME,
+                &[code::TYPE_REFUSED, code::ACCESS_DENIED, code::TOO_MANY_SCHEDULES, code::OTHER_OWNER],
             ],
         ),
         "deleteSchedule" | "enableSchedule" | "disableSchedule" => {
-            (SENDERS, &[NO_BODY, CONTROL, CONTROL_WRITE, NAME])
+            (SENDERS, &[NO_BODY, CONTROL, CONTROL_WRITE, NAME, &[code::OTHER_OWNER]])
         }
         "runSchedule" => (
             SENDERS,

@@ -18,6 +18,7 @@ pub mod message;
 mod name_use;
 mod note;
 pub mod overview;
+mod owners;
 mod ownership;
 mod page;
 mod request_hash;

@@ -33,6 +33,8 @@ const WAYS_IN: &[(&str, &str, &str)] = &[
     ("startSaga", "POST /sagas", SAGA),
     ("putSchedule", "PUT /schedules/NAME", SCHEDULE),
     ("putSchedule", "PUT /schedules/NAME?allow_unregistered=true", SCHEDULE),
+    ("patchSchedule", "PATCH /schedules/NAME", SCHEDULE),
+    ("patchSubscription", "PATCH /topics/orders/subscriptions/NAME", ""),
     ("putSchedule", "PUT /schedules/news", r#"{"every_seconds": 60, "message": {"topic": "orders", BODY}}"#),
     ("runSchedule", "POST /schedules/NAME/run", ""),
     ("subscribe", "PUT /topics/orders/subscriptions/NAME", ""),
@@ -94,6 +96,7 @@ const OTHERS: &str = "
     listAccessRules listAudit listBlockedKeys listServiceFlows listBreakerEvents listBreakers listDeadLetterJobs listMessageJobs
     listRevocations listSagas listServiceHealth listServiceStats listServices listTopics listTransactions livez metrics
     nackMessage observeBreaker patchService pauseService pauseTransactions putServiceAccess putTopicAccess readyz registerService
+    patchServiceAccess patchTopicAccess
     releaseLease removeNode renewTransaction reportRelay resetBreaker resolveBranch resumeCluster resumeService resumeTransactions
     retryService revokeTokens rollBackTransaction rotateServiceSecret setBreakerAuto setInstanceMaintenance signIn signOut
     stopDeadLetterJob stopMessageJob transferLeader undrainNode unsubscribe watchBreakers watchServices";
@@ -144,9 +147,11 @@ const MANAGED: &[(&str, &str, &str)] = &[
     ("getTopic", "GET /topics/orders", ""),
     ("getServiceAccess", "GET /services/stock/access", ""),
     ("putServiceAccess", "PUT /services/stock/access", r#"{"senders": []}"#),
+    ("patchServiceAccess", "PATCH /services/stock/access", r#"{"senders": []}"#),
     ("deleteServiceAccess", "DELETE /services/stock/access", ""),
     ("getTopicAccess", "GET /topics/orders/access", ""),
     ("putTopicAccess", "PUT /topics/orders/access", r#"{"senders": []}"#),
+    ("patchTopicAccess", "PATCH /topics/orders/access", r#"{"senders": []}"#),
     ("deleteTopicAccess", "DELETE /topics/orders/access", ""),
 ];
 

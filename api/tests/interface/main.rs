@@ -47,6 +47,7 @@ mod operator_decisions;
 mod ordering;
 mod overview;
 mod own_secrets;
+mod owners;
 mod pages;
 mod participants;
 mod problem_size;

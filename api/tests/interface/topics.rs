@@ -17,6 +17,7 @@ async fn a_topic_shows_its_subscriptions_until_they_end() {
     let mut filters = json!({"message_types": ["order.*"], "metadata": {"region": ["eu"]}});
     call(Call::put(SUBSCRIPTION).json(&filters)).await.expect(200);
     filters["service"] = "stock".into();
+    filters["owners"] = json!({"subscribed": "registration", "message_types": "registration", "metadata.region": "registration"});
     let topic = call(Call::put(TOPIC)).await.expect(200).json();
     assert_eq!(topic["subscriptions"], json!([filters]));
     assert_eq!(call(Call::get(TOPIC)).await.expect(200).json(), topic);
@@ -164,7 +165,8 @@ async fn a_dry_run_with_since_changes_nothing_and_says_whether_keys_arrive_in_or
 async fn a_since_that_is_in_the_future_or_missing_or_no_time_is_refused() {
     let harness = Harness::with_all_modes(|_| {}).await;
 
-    for body in [json!({"since": "2099-01-01T00:00:00Z"}), json!({"since": "24h"}), json!({"dry_run": true})]
+    for body in
+        [json!({"since": "2099-01-01T00:00:00Z"}), json!({"since": "24h"}), json!({"rate_per_second": 5})]
     {
         let response = harness.call(Call::put(SUBSCRIPTION).admin().json(&body)).await.expect(422);
         assert_eq!(response.pointers(), ["/since"], "{body}");

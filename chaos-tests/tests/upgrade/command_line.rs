@@ -1,4 +1,4 @@
-//! The command line of each of the two versions manages a service on a node of the other.
+//! The released command line manages a service on a node of this version, and old settings get their owners.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,14 +20,6 @@ fn the_released_command_line_manages_a_service_on_this_version() -> anyhow::Resu
     scenario::run_concurrently("released-command-line", async |dir| {
         let cluster = single_node(dir, &program::message_hub()?, Founder::LastRelease).await?;
         manage(&CommandLine::new(dir, program::released()?)?, &cluster).await
-    })
-}
-
-#[test]
-fn this_command_line_manages_a_service_on_the_released_version() -> anyhow::Result<()> {
-    scenario::run_concurrently("released-node", async |dir| {
-        let cluster = single_node(dir, &program::released()?, Founder::LastRelease).await?;
-        manage(&CommandLine::new(dir, program::message_hub()?)?, &cluster).await
     })
 }
 

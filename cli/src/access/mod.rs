@@ -4,19 +4,20 @@ mod suggest;
 
 use std::collections::BTreeMap;
 
-use clap::Subcommand;
+use clap::{ArgGroup, Subcommand};
 use clap_complete::ArgValueCompleter;
+use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_types::access::{AccessMode, AccessRule, AccessRuleItem, AllowedSender, DenialCount};
-use message_hub_client::{Call, Client, Error};
+use hub_types::access::{AccessMode, AccessRule, AccessRuleItem, AllowedSender, DenialCount, RuleValues};
+use message_hub_client::{Answer, Call, Client, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::args::ClientArgs;
 use super::pages::read_all;
-use super::{Failure, arg_parsers, completers, output, unregistered};
+use super::{Failure, Output, arg_parsers, completers, output, owners, unregistered};
 
-const RULE_TITLES: [&str; 5] = ["NAME", "MODE", "SERVICE", "MAY", "TYPES"];
+const RULE_TITLES: [&str; 6] = ["NAME", "MODE", "SERVICE", "MAY", "TYPES", "SET BY"];
 
 /// Say who may send to a service or a topic, and who may subscribe.
 #[derive(Debug, clap::Args)]
@@ -35,8 +36,18 @@ enum Command {
     List,
     /// Show the rule of a service or a topic.
     Get(RuleName),
-    /// Create or replace a rule. In all patterns, * stands for any characters.
+    /// Create a rule, or replace the lists that you name. In all patterns, * stands for any characters.
+    ///
+    /// These override the lists of a manifest, until you give them back with `access unset`.
     Set(SetArgs),
+    /// Give back fields that an operator has set; those of a manifest apply again, or else no limit.
+    Unset {
+        #[command(flatten)]
+        name: RuleName,
+        /// The fields.
+        #[arg(required = true, value_name = "FIELD", value_parser = ["senders", "subscribers", "mode"])]
+        fields: Vec<String>,
+    },
     /// Delete a rule, and so allow everyone.
     Delete(RuleName),
     /// Show what rules have refused, or would have.
@@ -58,30 +69,33 @@ struct RuleName {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(group(ArgGroup::new("fields").required(true).multiple(true)))]
 struct SetArgs {
     #[command(flatten)]
     name: RuleName,
-    /// A sender, and the types that it may send, such as 'shop=order.*,refund'; repeat it. Without any, all
-    /// may send.
-    #[arg(long = "sender", value_name = "SERVICE[=TYPES]")]
+    /// A sender, and the types that it may send, such as 'shop=order.*,refund'; repeat it for each
+    /// sender.
+    #[arg(long = "sender", group = "fields", value_name = "SERVICE[=TYPES]")]
     senders: Vec<String>,
     /// Nobody may send.
-    #[arg(long, conflicts_with = "senders")]
+    #[arg(long, group = "fields", conflicts_with = "senders")]
     no_senders: bool,
-    /// A service that may subscribe to the topic; separate several by commas, or repeat it. Without any, all
-    /// may.
-    #[arg(long = "subscriber", value_name = "SERVICE")]
+    /// A service that may subscribe to the topic; separate several by commas, or repeat it.
+    #[arg(long = "subscriber", group = "fields", value_name = "SERVICE")]
     subscribers: Vec<String>,
     /// Nobody may subscribe.
-    #[arg(long, conflicts_with = "subscribers")]
+    #[arg(long, group = "fields", conflicts_with = "subscribers")]
     no_subscribers: bool,
     /// Refuse nothing: only count what the rule does not allow.
-    #[arg(long)]
+    #[arg(long, group = "fields")]
     report: bool,
+    /// Refuse what the rule does not allow, as a new rule does.
+    #[arg(long, group = "fields", conflicts_with = "report")]
+    enforce: bool,
 }
 
 impl SetArgs {
-    fn rule(&self) -> AccessRule {
+    fn values(&self) -> RuleValues {
         let list = |given: &[String]| arg_parsers::split_list(given).into_iter().map(str::to_owned).collect();
         let sender = |text: &String| {
             let (service, types) = text.split_once('=').unzip();
@@ -91,14 +105,37 @@ impl SetArgs {
             }
         };
 
-        AccessRule {
+        RuleValues {
             senders: (self.no_senders || !self.senders.is_empty())
                 .then(|| self.senders.iter().map(sender).collect()),
             subscribers: (self.no_subscribers || !self.subscribers.is_empty())
                 .then(|| list(&self.subscribers)),
-            mode: if self.report { AccessMode::Report } else { AccessMode::Enforce },
-            label: None,
+            mode: self.report.then_some(AccessMode::Report).or(self.enforce.then_some(AccessMode::Enforce)),
         }
+    }
+
+    async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
+        let name = &self.name.name;
+        let values = self.values();
+        let old: AccessRule = match client.send(Call::get(rule_path(name))).await {
+            Err(Error::Refused(problem)) if problem.code == code::NO_ACCESS_RULE.to_string() => {
+                AccessRule::default()
+            }
+            response => response?.json()?,
+        };
+        // Either guess could harm: one leaves the name open, and the other refuses traffic.
+        if old.mode == AccessMode::Report && values.mode.is_none() {
+            return Err(Failure::Usage(format!(
+                "the rule of {name} only reports: add --report to keep that, or --enforce"
+            )));
+        }
+
+        let response = client.send(Call::patch(rule_path(name)).json(json!(values).to_string())).await?;
+        for (service, action) in dropped_entries(&old, &values) {
+            output::note(&format!("warning: {service} is no longer listed among those who may {action}"));
+        }
+        unregistered::check(client, name).await;
+        show_changed(output, &response)
     }
 }
 
@@ -107,38 +144,35 @@ pub(crate) fn rule_path(name: &ServiceName) -> String {
     format!("/api/v1/services/{name}/access")
 }
 
-pub(crate) async fn read_rules(client: &Client) -> Result<BTreeMap<ServiceName, AccessRule>, Error> {
-    let items: Vec<AccessRuleItem> = read_all(client, "/api/v1/access").await?;
-    Ok(items.into_iter().map(|item| (item.name, item.rule)).collect())
+pub(crate) async fn read_items(client: &Client) -> Result<Vec<AccessRuleItem>, Error> {
+    read_all(client, "/api/v1/access?limit=1000").await
+}
+
+async fn read_rules(client: &Client) -> Result<BTreeMap<ServiceName, AccessRule>, Error> {
+    Ok(read_items(client).await?.into_iter().map(|item| (item.name, item.rule)).collect())
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.client.client()?;
     let output = args.client.output();
-    let show = |name, rule: AccessRule| output.rows(&RULE_TITLES, &rule_rows(name, &rule), &json!(rule));
 
     match &args.command {
         Command::Suggest(args) => suggest::run(&client, output, args).await,
         Command::List => {
-            let rules = read_rules(&client).await?;
-            let rows: Vec<_> = rules.iter().flat_map(|(name, rule)| rule_rows(name, rule)).collect();
-            let items: Vec<_> = rules.into_iter().map(|(name, rule)| AccessRuleItem { name, rule }).collect();
-            output.rows(&RULE_TITLES, &rows, &json!(items))
+            let items = read_items(&client).await?;
+            output.rows(&RULE_TITLES, &items.iter().flat_map(rule_rows).collect::<Vec<_>>(), &json!(items))
         }
-        Command::Get(RuleName { name }) => show(name, client.send(Call::get(rule_path(name))).await?.json()?),
-        Command::Set(set) => {
-            let name = &set.name.name;
-            let rule = set.rule();
-
-            // There may be none. It is read only for a warning.
-            let old = client.send(Call::get(rule_path(name))).await.and_then(|response| response.json()).ok();
-            let response = client.send(Call::put(rule_path(name)).json(json!(rule).to_string())).await?;
-
-            for action in old.map(|old| opened_actions(&old, &rule)).unwrap_or_default() {
-                output::note(&format!("warning: the old rule said who may {action}; now everyone may"));
-            }
-            unregistered::check(&client, name).await;
-            show(name, response.json()?)
+        Command::Get(RuleName { name }) => {
+            let rule: Value = client.send(Call::get(rule_path(name))).await?.json()?;
+            // Only the list says who has set a rule.
+            let items = if output.is_table() { read_items(&client).await? } else { Vec::new() };
+            let rows: Vec<_> = items.iter().filter(|item| item.name == *name).flat_map(rule_rows).collect();
+            output.rows(&RULE_TITLES, &rows, &rule)
+        }
+        Command::Set(set) => set.run(&client, output).await,
+        Command::Unset { name: RuleName { name }, fields } => {
+            let body = owners::unset_patch(fields.iter().map(String::as_str));
+            show_changed(output, &client.send(Call::patch(rule_path(name)).json(body)).await?)
         }
         Command::Delete(RuleName { name }) => {
             client.send(Call::delete(rule_path(name))).await?;
@@ -160,13 +194,25 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// What everyone may do because the new rule leaves out a list of the old one.
-fn opened_actions(old: &AccessRule, new: &AccessRule) -> Vec<&'static str> {
-    let lists = [
-        ("send", old.senders.is_some() && new.senders.is_none()),
-        ("subscribe", old.subscribers.is_some() && new.subscribers.is_none()),
-    ];
-    lists.into_iter().filter_map(|(action, is_opened)| is_opened.then_some(action)).collect()
+fn show_changed(output: Output, response: &Answer) -> Result<(), Failure> {
+    let item: AccessRuleItem = response.json()?;
+    owners::print_warnings(&item.warnings);
+    output.rows(&RULE_TITLES, &rule_rows(&item), &json!(item.rule))
+}
+
+/// The patterns of the old rule that a new list leaves out, each with what it allowed.
+fn dropped_entries<'a>(old: &'a AccessRule, new: &RuleValues) -> Vec<(&'a str, &'static str)> {
+    let senders = old.senders.iter().flatten().map(|sender| sender.service.as_str());
+    let senders = senders
+        .filter(|old| new.senders.as_ref().is_some_and(|new| new.iter().all(|new| new.service != *old)));
+    let subscribers = old.subscribers.iter().flatten();
+    let subscribers =
+        subscribers.filter(|old| new.subscribers.as_ref().is_some_and(|new| !new.contains(old)));
+
+    senders
+        .map(|service| (service, "send"))
+        .chain(subscribers.map(|service| (service.as_str(), "subscribe")))
+        .collect()
 }
 
 /// Says what the counts cover, because people enforce a rule once the list is empty.
@@ -202,9 +248,11 @@ async fn read_denials(
 }
 
 /// One row for each entry of the rule.
-fn rule_rows(name: &ServiceName, rule: &AccessRule) -> Vec<Vec<String>> {
+fn rule_rows(AccessRuleItem { name, rule, owners, .. }: &AccessRuleItem) -> Vec<Vec<String>> {
     let row = |service: &str, may: &str, types: &str| {
-        [name.as_str(), rule.mode.as_str(), service, may, types].map(str::to_owned).to_vec()
+        let field = if may == "send" { "senders" } else { "subscribers" };
+        let owner = owners.as_ref().and_then(|owners| owners.get(field)).map_or("", String::as_str);
+        [name.as_str(), rule.mode.as_str(), service, may, types, owner].map(str::to_owned).to_vec()
     };
     let sender_row = |sender: &AllowedSender| {
         let types = sender.message_types.as_ref().map(|types| types.join(", "));

@@ -3,24 +3,21 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use hub_core::id::{ScheduleName, ServiceName};
+use hub_core::access::RuleValues;
+use hub_core::ownership::Fields as _;
 use hub_devtools::pluralize;
-use hub_types::enums::SettingOwner;
-use hub_types::service_settings::Setting;
-use message_hub_client::{Call, Client, Error, push_query};
-use serde::Deserialize;
+use message_hub_client::{Call, Client};
 use serde_json::{Value, json};
 
-use super::file::{self, Manifest, ServiceEntry};
-use super::plan::{self, ChangeAction, DesiredSchedule, DesiredService, PlannedChange, ResourceKind};
-use super::registry::{RegisteredService, Registry};
-use super::{Fields, secrets};
+use super::author::{self, Author};
+use super::file::{self, Manifest};
+use super::plan::{self, ChangeAction, DesiredService, PlannedChange, ResourceKind};
+use super::registry::Registry;
+use super::{preview, prune, secrets};
 use crate::args::ClientArgs;
 use crate::name_use::NameUse;
 use crate::yaml::Parsed;
-use crate::{Exit, Failure, Output, arg_parsers, output, schedules};
-
-const REGISTER: &str = "/api/v1/services/register";
+use crate::{Exit, Failure, Output, arg_parsers, output};
 
 /// Make services, topics, subscriptions, schedules and access rules match a YAML file.
 #[derive(Debug, clap::Args)]
@@ -35,6 +32,9 @@ pub(crate) struct Args {
     /// Also remove what carries the file's label, but is not in the file.
     #[arg(long)]
     prune: bool,
+    /// Also change what carries the label of another manifest, and give it this file's.
+    #[arg(long)]
+    take_over: bool,
     /// Prune without a question.
     #[arg(long, short = 'y')]
     yes: bool,
@@ -57,24 +57,17 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 
     let client = args.client.client()?;
     let registry = Registry::read(&client).await?;
-    let mut services = Vec::new();
-    for (name, entry) in &manifest.services {
-        let desired = preview(&client, name, entry, manifest.label.as_deref(), &registry).await;
-        services.push(desired.inspect_err(|_| output::note(&format!("{}: services.{name}:", args.file)))?);
-    }
-    let mut schedules = Vec::new();
-    for (name, fields) in &manifest.schedules {
-        let desired = preview_schedule(&client, name, fields.clone(), manifest.label.as_deref()).await;
-        schedules.push(desired.inspect_err(|_| output::note(&format!("{}: schedules.{name}:", args.file)))?);
-    }
-    let mut changes = plan::upserts(&manifest, &services, &schedules, &registry).map_err(invalid)?;
+    let author = Author { label: manifest.label.as_deref(), take_over: args.take_over };
+    let previews = preview::all(&client, &args.file, &manifest, author, &registry).await?;
+    let mut changes = plan::upserts(&manifest, author, &previews, &registry).map_err(invalid)?;
     if args.prune {
-        changes.extend(plan::deletions(&manifest, &registry).map_err(invalid)?);
+        changes.extend(prune::deletions(&manifest, &registry).map_err(invalid)?);
     }
 
     show(args.client.output(), &changes)?;
     warn_of_unused_rules(&manifest, &registry);
-    warn_of_refused_runs(&manifest, &services, &registry, &changes);
+    warn_of_overridden_rules(&manifest, &registry);
+    warn_of_refused_runs(&manifest, &previews.services, &registry, &changes);
     warn_of_names_in_use(&client, &changes).await;
 
     let deletions: Vec<_> = changes.iter().filter(|change| change.action == ChangeAction::Delete).collect();
@@ -108,103 +101,6 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Asks the hub what it would make of a service, which also checks its settings and its secret.
-async fn preview(
-    client: &Client,
-    name: &ServiceName,
-    entry: &ServiceEntry,
-    label: Option<&str>,
-    registry: &Registry,
-) -> Result<DesiredService, Error> {
-    #[derive(Deserialize)]
-    struct RegistrationResult {
-        service: RegisteredService,
-        #[serde(default)]
-        warnings: Vec<String>,
-    }
-    let mut fields = entry.settings.clone();
-    fields.insert("name".to_owned(), json!(name));
-    fields.extend(label.map(|label| ("label".to_owned(), label.into())));
-    if !registry.records_owners {
-        name_what_registrations_keep(&mut fields, registry.services.get(name));
-    }
-    let body = Value::from(fields).to_string();
-
-    let mut path = REGISTER.to_owned();
-    if registry.records_owners {
-        push_query(&mut path, "manifest", "true");
-    }
-    let registration = Call::post(&path).json(body.clone());
-    push_query(&mut path, "dry_run", "true");
-    let response = client.send(Call::post(path).json(body)).await?;
-    let RegistrationResult { mut service, warnings } = response.json()?;
-    for warning in warnings {
-        output::note(&format!("warning: services.{name}: {warning}"));
-    }
-
-    if let Some(old) = registry.services.get(name).filter(|_| registry.records_owners) {
-        warn_of_unowned_resets(old, &service);
-    }
-
-    if let Some(ids) = entry.instance_ids() {
-        service.instances.retain(|instance| ids.contains(&instance.id));
-    } else if let Some(old) = registry.services.get(name).filter(|_| service.has("/delivery/mode", "push")) {
-        // Instances that came or went since the registry was read are no change of this file.
-        service.instances.clone_from(&old.instances);
-    }
-    Ok(DesiredService { registration, service })
-}
-
-/// A setting from before the upgrade to 0.6 may be a worker's or an operator's, and not one that was removed
-/// from the file.
-fn warn_of_unowned_resets(old: &RegisteredService, new: &RegisteredService) {
-    let is_reset = |name: &&str| {
-        let has_owner = old.owners.contains_key(*name) || new.owners.contains_key(*name);
-        !has_owner && old.value(name) != new.value(name)
-    };
-    let reset: Vec<_> = Setting::ALL.iter().map(|setting| setting.name()).filter(is_reset).collect();
-
-    // Once a registration or a manifest owns any, these are only defaults that follow from other changes.
-    let is_claimed = old.owners.values().any(|owner| owner != SettingOwner::Operator.as_str());
-    if !is_claimed && !reset.is_empty() {
-        output::note(&format!(
-            "warning: services.{}: the file resets settings that have no owner yet: {}. To keep one, add it to the \
-             file, set it with `services limit`, or let the service register again",
-            new.name,
-            reset.join(", ")
-        ));
-    }
-}
-
-/// Makes a plain registration reset all that was removed from the file.
-fn name_what_registrations_keep(fields: &mut Fields, old: Option<&RegisteredService>) {
-    // Without any setting, it would keep all.
-    fields.entry("tags").or_insert_with(|| json!([]));
-
-    for (setting, kept, default) in [("mode", "pull", "push"), ("ordering", "strict", "skip_dead_letters")] {
-        if old.is_some_and(|old| old.has(&format!("/delivery/{setting}"), kept))
-            && let Value::Object(delivery) = fields.entry("delivery").or_insert_with(|| json!({}))
-        {
-            delivery.entry(setting).or_insert_with(|| default.into());
-        }
-    }
-}
-
-async fn preview_schedule(
-    client: &Client,
-    name: &ScheduleName,
-    mut fields: Fields,
-    label: Option<&str>,
-) -> Result<DesiredSchedule, Error> {
-    fields.insert("label".to_owned(), json!(label));
-    let body = Value::from(fields).to_string();
-    let path = format!("/api/v1/schedules/{name}");
-    let preview = Call::put(format!("{path}?dry_run=true&allow_unregistered=true")).json(body.clone());
-    let response = client.send(preview).await?;
-    schedules::print_warnings(&response)?;
-    Ok(DesiredSchedule { schedule: response.json()?, put: Call::put(path).json(body) })
-}
-
 fn show(output: Output, changes: &[PlannedChange]) -> Result<(), Failure> {
     if !output.is_table() {
         return output.rows(&[], &[], &json!(changes));
@@ -221,7 +117,7 @@ fn describe_leftovers(manifest: &Manifest, registry: &Registry) -> Vec<String> {
     let describe = |PlannedChange { kind, name, .. }| {
         format!("the {kind} {name} is no longer in the file, but stays in effect. To remove it, add --prune")
     };
-    match plan::deletions(manifest, registry) {
+    match prune::deletions(manifest, registry) {
         Ok(deletions) => deletions.into_iter().map(describe).collect(),
         Err(obstacle) => vec![format!("what was removed from the file stays in effect, and {obstacle}")],
     }
@@ -233,6 +129,25 @@ fn warn_of_unused_rules(manifest: &Manifest, registry: &Registry) {
         let is_declared = manifest.services.contains_key(name) || manifest.topics.contains(name);
         if !is_declared && !registry.services.contains_key(name) && !registry.topics.contains_key(name) {
             output::note(&format!("warning: access.{name}: no service or topic has this name yet"));
+        }
+    }
+}
+
+/// The hub has no dry run for rules, which would say this.
+fn warn_of_overridden_rules(manifest: &Manifest, registry: &Registry) {
+    for (name, rule) in &manifest.access {
+        let Some(old) = registry.access.get(name) else { continue };
+        let given = RuleValues::from(rule.clone());
+
+        for field in author::operator_fields(old) {
+            let mut applied = given.clone();
+            applied.copy(&field, &old.rule.clone().into());
+            if applied != given {
+                output::note(&format!(
+                    "warning: access.{name}: `{field}` does not apply as given: an operator overrides it. To end \
+                     that: message-hub access unset {name} {field}"
+                ));
+            }
         }
     }
 }

@@ -4,7 +4,7 @@ use hub_core::access::AccessRule;
 use serde_json::json;
 
 use super::file::{Manifest, ServiceEntry};
-use super::registry::Registry;
+use super::registry::{RegisteredInstance, Registry};
 use super::secrets;
 use crate::args::ClientArgs;
 use crate::{Failure, output};
@@ -50,7 +50,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 /// what it lacks.
 pub(super) fn leave_out_inexact(manifest: &mut Manifest, registry: &Registry) -> Result<(), Failure> {
     let mut left_out = Vec::new();
-    for (name, _) in registry.services.iter().filter(|(_, service)| service.is_inexact) {
+    let is_exported = |label: &Option<String>| manifest.label.is_none() || *label == manifest.label;
+    for (name, _) in registry.services.iter().filter(|(_, one)| one.is_inexact && is_exported(&one.label)) {
         manifest.owners.remove(name);
         left_out.extend(manifest.services.remove(name).map(|_| format!("the service {name}")));
     }
@@ -79,7 +80,10 @@ pub(super) fn to_manifest(registry: &Registry, label: Option<String>) -> Manifes
         secrets::hide(&mut settings);
         // Instances that send heartbeats register themselves.
         if !service.instances.is_empty() && !service.has("/health_check/kind", "ttl") {
-            settings.insert("instances".to_owned(), json!(service.instances));
+            settings.insert(
+                "instances".to_owned(),
+                service.instances.iter().map(RegisteredInstance::exported).collect(),
+            );
         }
         manifest.services.insert(name.clone(), ServiceEntry { settings, ..ServiceEntry::default() });
         if !service.owners.is_empty() {
@@ -87,14 +91,18 @@ pub(super) fn to_manifest(registry: &Registry, label: Option<String>) -> Manifes
         }
     }
     for (topic, subscription) in registry.subscriptions().filter(|(_, one)| is_selected(&one.label)) {
-        if let Some(entry) = manifest.services.get_mut(&subscription.service) {
-            entry.subscriptions.insert(topic.clone(), subscription.filters.clone());
-        }
+        // The service may belong to another manifest.
+        let entry = manifest.services.entry(subscription.service.clone()).or_default();
+        entry.subscriptions.insert(topic.clone(), subscription.filters.clone());
     }
     let schedules = registry.schedules.iter().filter(|(_, schedule)| is_selected(&schedule.label));
     manifest.schedules = schedules.map(|(name, schedule)| (name.clone(), schedule.settings())).collect();
 
-    let rules = registry.access.iter().filter(|(_, rule)| is_selected(&rule.label));
+    let rules = registry
+        .access
+        .iter()
+        .map(|(name, item)| (name, &item.rule))
+        .filter(|(_, rule)| is_selected(&rule.label));
     manifest.access =
         rules.map(|(name, rule)| (name.clone(), AccessRule { label: None, ..rule.clone() })).collect();
     Manifest { label, ..manifest }

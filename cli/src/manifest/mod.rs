@@ -2,10 +2,13 @@
 //! and `export` writes one.
 
 pub(super) mod apply;
+mod author;
 pub(super) mod export;
 mod file;
 mod limits;
 mod plan;
+mod preview;
+mod prune;
 mod registry;
 mod secrets;
 #[cfg(test)]

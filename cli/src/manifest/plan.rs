@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use hub_core::access::{AccessRule, AccessRules, Denial, check_rule};
+use hub_core::access::{AccessRule, AccessRules, Denial, RuleValues, check_rule};
 use hub_core::id::ServiceName;
+use hub_core::ownership::Owner;
 use message_hub_client::{Call, TopicInput};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::author::{self, Author};
 use super::file::{Manifest, SubscriptionFilters};
-use super::registry::{RegisteredSchedule, RegisteredService, Registry};
+use super::registry::{Ownership, RegisteredSchedule, RegisteredService, RegisteredSubscription, Registry};
 use super::{Fields, limits, secrets};
 use crate::access::rule_path;
 
@@ -26,6 +28,16 @@ pub(super) struct DesiredService {
 pub(super) struct DesiredSchedule {
     pub(super) put: Call,
     pub(super) schedule: RegisteredSchedule,
+}
+
+/// What the hub would make of the entries of a manifest.
+#[derive(Default)]
+pub(super) struct Previews {
+    /// Without the registered services that the manifest only subscribes.
+    pub(super) services: Vec<DesiredService>,
+    /// Only those that exist, by topic and service.
+    pub(super) subscriptions: BTreeMap<(ServiceName, ServiceName), RegisteredSubscription>,
+    pub(super) schedules: Vec<DesiredSchedule>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
@@ -55,6 +67,16 @@ pub(super) struct PlannedChange {
     fields: Vec<FieldChange>,
     #[serde(skip)]
     pub(super) calls: Vec<Call>,
+    /// The label that it carries before an update.
+    #[serde(skip)]
+    label: Option<String>,
+}
+
+impl PlannedChange {
+    pub(super) fn deletion(kind: ResourceKind, name: impl ToString, call: Call) -> Self {
+        let (action, name) = (ChangeAction::Delete, name.to_string());
+        Self { action, kind, name, fields: Vec::new(), calls: vec![call], label: None }
+    }
 }
 
 /// `None` is the default.
@@ -68,17 +90,17 @@ struct FieldChange {
 /// What to create and to update.
 pub(super) fn upserts(
     manifest: &Manifest,
-    services: &[DesiredService],
-    schedules: &[DesiredSchedule],
+    author: Author<'_>,
+    previews: &Previews,
     registry: &Registry,
 ) -> Result<Vec<PlannedChange>, String> {
+    let Previews { services, schedules, .. } = previews;
     limits::check(manifest, schedules.iter().map(|desired| &desired.schedule), registry)?;
 
     // Rules go first: no new target is ever without its rule, and they decide about subscriptions and
     // schedules.
-    let mut changes = upsert_rules(manifest, registry)?;
-    let rules = registry.access.iter().chain(&manifest.access);
-    let rules = AccessRules(rules.map(|(name, rule)| (name.clone(), Arc::new(rule.clone()))).collect());
+    let mut changes = upsert_rules(manifest, author, registry)?;
+    let rules = resulting_rules(manifest, registry);
 
     for name in &manifest.topics {
         if registry.services.contains_key(name) {
@@ -95,20 +117,65 @@ pub(super) fn upserts(
         changes.extend(upsert(ResourceKind::Topic, name, old.as_ref(), &json!(new), vec![call]));
     }
     changes.extend(services.iter().filter_map(|desired| upsert_service(desired, registry)));
+    changes.extend(upsert_subscriptions(manifest, author, previews, registry, &rules)?);
+    for DesiredSchedule { put, schedule } in schedules {
+        let name = &schedule.name;
+        let locate = |error: String| format!("schedules.{name}.message: {error}");
+        check_target(schedule, manifest, registry).map_err(locate)?;
+
+        let old = registry.schedules.get(name).map(|old| comparable_schedule(old, true));
+        let new = comparable_schedule(schedule, old.is_some());
+        if let Some(change) = upsert(ResourceKind::Schedule, name, old.as_ref(), &new, vec![put.clone()]) {
+            check_access(schedule, &rules).map_err(locate)?;
+            check_message_type(schedule, services, registry).map_err(locate)?;
+            changes.push(change);
+        }
+    }
+
+    if !author.take_over {
+        check_labels(author, &changes)?;
+    }
+    Ok(changes)
+}
+
+/// Refuses a manifest that would change what another one owns.
+fn check_labels(author: Author<'_>, changes: &[PlannedChange]) -> Result<(), String> {
+    let describe = |PlannedChange { kind, name, label, .. }: &PlannedChange| {
+        let other = label.as_deref().filter(|other| author.label != Some(*other))?;
+        Some(format!("\n  the {kind} {name} belongs to the manifest with the label {other}"))
+    };
+    let foreign: String = changes.iter().filter_map(describe).collect();
+    if foreign.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "it would change what other manifests own. Nothing was changed:{foreign}\nRemove these from the file, or add \
+         --take-over. To subscribe another manifest's service, give it only `subscriptions`, and leave its topics out of \
+         `topics`"
+    ))
+}
+
+fn upsert_subscriptions(
+    manifest: &Manifest,
+    author: Author<'_>,
+    previews: &Previews,
+    registry: &Registry,
+    rules: &AccessRules,
+) -> Result<Vec<PlannedChange>, String> {
+    let mut changes = Vec::new();
     for (service, entry) in &manifest.services {
         for (topic, filters) in &entry.subscriptions {
-            let registered = registry.topics.get(topic);
-            if registered.is_none() && !manifest.topics.contains(topic) {
+            if !registry.topics.contains_key(topic) && !manifest.topics.contains(topic) {
                 return Err(format!(
                     "services.{service}.subscriptions: no topic is named {topic}: add it to `topics`"
                 ));
             }
 
-            let old =
-                registered.and_then(|topic| topic.subscriptions.iter().find(|one| one.service == *service));
-            let new = subscription_body(filters, manifest.label.clone().or_else(|| old?.label.clone()));
-            let old = old.map(|old| subscription_body(&old.filters, old.label.clone()));
-            let call = Call::put(subscription_path(topic, service)).json(new.to_string());
+            let body = subscription_body(filters, author.label);
+            let call = Call::put(author.path(subscription_path(topic, service))).json(body.to_string());
+            let old = registry.subscription(topic, service).map(comparable_subscription);
+            let preview = previews.subscriptions.get(&(topic.clone(), service.clone()));
+            let new = preview.map_or(body, comparable_subscription);
             let name = format!("{topic}/{service}");
             let Some(change) = upsert(ResourceKind::Subscription, name, old.as_ref(), &new, vec![call])
             else {
@@ -118,19 +185,6 @@ pub(super) fn upserts(
             if let Some(denial) = rules.subscriber_denial(service, topic).filter(Denial::is_enforced) {
                 return Err(format!("services.{service}.subscriptions: by its access rule, {denial}"));
             }
-            changes.push(change);
-        }
-    }
-    for DesiredSchedule { put, schedule } in schedules {
-        let name = &schedule.name;
-        let locate = |error: String| format!("schedules.{name}.message: {error}");
-        check_target(schedule, manifest, registry).map_err(locate)?;
-
-        let old = registry.schedules.get(name).map(comparable_schedule);
-        let new = comparable_schedule(schedule);
-        if let Some(change) = upsert(ResourceKind::Schedule, name, old.as_ref(), &new, vec![put.clone()]) {
-            check_access(schedule, &rules).map_err(locate)?;
-            check_message_type(schedule, services, registry).map_err(locate)?;
             changes.push(change);
         }
     }
@@ -168,7 +222,11 @@ pub(super) fn check_message_type(
     Ok(())
 }
 
-fn upsert_rules(manifest: &Manifest, registry: &Registry) -> Result<Vec<PlannedChange>, String> {
+fn upsert_rules(
+    manifest: &Manifest,
+    author: Author<'_>,
+    registry: &Registry,
+) -> Result<Vec<PlannedChange>, String> {
     let mut changes = Vec::new();
     for (name, rule) in &manifest.access {
         let is_service = manifest.services.contains_key(name) || registry.services.contains_key(name);
@@ -176,21 +234,29 @@ fn upsert_rules(manifest: &Manifest, registry: &Registry) -> Result<Vec<PlannedC
             return Err(format!("access.{name}{}: {}", error.pointer.replace('/', "."), error.detail));
         }
 
-        let old = registry.access.get(name);
-        let new = json!(AccessRule {
-            label: manifest.label.clone().or_else(|| old?.label.clone()),
-            ..rule.clone()
-        });
-        let call = Call::put(rule_path(name)).json(new.to_string());
-        changes.extend(upsert(
-            ResourceKind::Access,
-            name,
-            old.map(|old| json!(old)).as_ref(),
-            &new,
-            vec![call],
-        ));
+        let body = AccessRule { label: manifest.label.clone(), ..rule.clone() };
+        let call = Call::put(author.path(rule_path(name))).json(json!(body).to_string());
+
+        let item = registry.access.get(name);
+        let old_label = item.and_then(|item| item.rule.label.as_deref());
+        let old = item.map(|item| labelled(json!(author::replaced_values(item)), old_label));
+        let mut new = labelled(json!(RuleValues::from(body)), author.label.or(old_label));
+        if item.is_some_and(author::is_unclaimed) {
+            new["owner"] = Owner::Manifest.as_str().into();
+        }
+        changes.extend(upsert(ResourceKind::Access, name, old.as_ref(), &new, vec![call]));
     }
     Ok(changes)
+}
+
+/// The rules that apply once the manifest is applied.
+fn resulting_rules(manifest: &Manifest, registry: &Registry) -> AccessRules {
+    let registered = registry.access.iter().map(|(name, item)| (name, item.rule.clone()));
+    let declared = manifest
+        .access
+        .iter()
+        .map(|(name, rule)| (name, author::resulting_rule(rule, registry.access.get(name))));
+    AccessRules(registered.chain(declared).map(|(name, rule)| (name.clone(), Arc::new(rule))).collect())
 }
 
 /// The hub cannot check a rule that the same manifest sets.
@@ -232,85 +298,6 @@ fn check_target(
     Ok(())
 }
 
-/// What carries the label of the manifest, but is not in it.
-pub(super) fn deletions(manifest: &Manifest, registry: &Registry) -> Result<Vec<PlannedChange>, String> {
-    if manifest.label.is_none() {
-        return Err("--prune needs a `label` in the file: it removes only what carries that label".to_owned());
-    }
-    let deletion = |kind, name: String, call| PlannedChange {
-        action: ChangeAction::Delete,
-        kind,
-        name,
-        fields: Vec::new(),
-        calls: vec![call],
-    };
-    let mut services: BTreeMap<_, _> = registry.services.iter().collect();
-    services
-        .retain(|name, service| service.label == manifest.label && !manifest.services.contains_key(*name));
-    let mut topics: BTreeMap<_, _> = registry.topics.iter().collect();
-    topics.retain(|name, topic| topic.label == manifest.label && !manifest.topics.contains(*name));
-
-    let declared = manifest
-        .services
-        .iter()
-        .flat_map(|(service, entry)| entry.subscriptions.keys().map(move |topic| (topic, service)));
-    let mut remaining: BTreeSet<_> = declared.collect();
-    let mut changes = Vec::new();
-    for (name, schedule) in &registry.schedules {
-        let declared = manifest.schedules.get(name);
-        if declared.is_none() && schedule.label == manifest.label {
-            changes.push(deletion(
-                ResourceKind::Schedule,
-                name.to_string(),
-                Call::delete(format!("/api/v1/schedules/{name}")),
-            ));
-            continue;
-        }
-        let settings = declared.cloned().unwrap_or_else(|| schedule.settings());
-        let mut targets =
-            ["target_service", "topic"].into_iter().filter_map(|field| target(&settings, field));
-        if let Some(target) =
-            targets.find(|target| services.contains_key(target) || topics.contains_key(target))
-        {
-            return Err(format!("{target} cannot be pruned while the schedule {name} sends to it"));
-        }
-    }
-    for (topic, subscription) in registry.subscriptions() {
-        let service = &subscription.service;
-        // A service takes all its subscriptions with it.
-        let is_managed = subscription.label == manifest.label || services.contains_key(service);
-        if is_managed && !remaining.contains(&(topic, service)) {
-            let call = Call::delete(subscription_path(topic, service));
-            changes.push(deletion(ResourceKind::Subscription, format!("{topic}/{service}"), call));
-        } else {
-            remaining.insert((topic, service));
-        }
-    }
-    if let Some((topic, service)) = remaining.iter().find(|(topic, _)| topics.contains_key(topic)) {
-        return Err(format!("the topic {topic} cannot be pruned while {service} subscribes to it"));
-    }
-    for (name, service) in services {
-        // The hub refuses this if messages have arrived since, or if another manifest has taken the service.
-        let call = Call::delete(format!("/api/v1/services/{name}?drain=true"))
-            .if_match(Some(service.revision))
-            .long();
-        changes.push(deletion(ResourceKind::Service, name.to_string(), call));
-    }
-    for name in topics.keys() {
-        changes.push(deletion(
-            ResourceKind::Topic,
-            name.to_string(),
-            Call::delete(format!("/api/v1/topics/{name}")),
-        ));
-    }
-    for (name, rule) in &registry.access {
-        if rule.label == manifest.label && !manifest.access.contains_key(name) {
-            changes.push(deletion(ResourceKind::Access, name.to_string(), Call::delete(rule_path(name))));
-        }
-    }
-    Ok(changes)
-}
-
 fn upsert_service(desired: &DesiredService, registry: &Registry) -> Option<PlannedChange> {
     let DesiredService { registration, service: new } = desired;
     let name = &new.name;
@@ -343,29 +330,53 @@ fn comparable(service: &RegisteredService, other: Option<&RegisteredService>, re
     for instance in &service.instances {
         let text = format!("{} (weight {})", instance.url, instance.weight);
         fields.insert(format!("instances.{}", instance.id), text.into());
+
+        let mut others = other.into_iter().flat_map(|other| &other.instances);
+        if others.any(|other| other.id == instance.id && other.weight == instance.weight) {
+            let own = instance.weights.get(Owner::Manifest.as_str());
+            fields.insert(format!("weights.{}", instance.id), json!(own));
+        }
     }
     fields.into()
 }
 
 /// The name in this field of a schedule's message.
-fn target(settings: &Fields, field: &str) -> Option<ServiceName> {
+pub(super) fn target(settings: &Fields, field: &str) -> Option<ServiceName> {
     settings.get("message")?.get(field)?.as_str()?.parse().ok()
 }
 
-fn comparable_schedule(schedule: &RegisteredSchedule) -> Value {
-    let mut fields = schedule.settings();
-    fields.insert("label".to_owned(), json!(schedule.label));
-    fields.into()
+fn comparable_schedule(schedule: &RegisteredSchedule, exists: bool) -> Value {
+    let fields = labelled(schedule.settings().into(), schedule.label.as_deref());
+    if exists { with_ownership(fields, &schedule.ownership) } else { fields }
 }
 
-fn subscription_path(topic: &ServiceName, service: &ServiceName) -> String {
+fn comparable_subscription(subscription: &RegisteredSubscription) -> Value {
+    with_ownership(
+        subscription_body(&subscription.filters, subscription.label.as_deref()),
+        &subscription.ownership,
+    )
+}
+
+/// The file must be applied, too, if it only takes a field over, or changes a value that is overridden.
+fn with_ownership(mut fields: Value, Ownership { owners, overridden }: &Ownership) -> Value {
+    for (field, owner) in owners {
+        fields[format!("owners.{field}")] = json!(owner);
+    }
+    fields["overridden"] = json!(overridden.get(Owner::Manifest.as_str()));
+    fields
+}
+
+pub(super) fn subscription_path(topic: &ServiceName, service: &ServiceName) -> String {
     format!("/api/v1/topics/{topic}/subscriptions/{service}")
 }
 
-fn subscription_body(filters: &SubscriptionFilters, label: Option<String>) -> Value {
-    let mut body = json!(filters);
-    body["label"] = json!(label);
-    body
+pub(super) fn subscription_body(filters: &SubscriptionFilters, label: Option<&str>) -> Value {
+    labelled(json!(filters), label)
+}
+
+fn labelled(mut fields: Value, label: Option<&str>) -> Value {
+    fields["label"] = json!(label);
+    fields
 }
 
 /// `None` if nothing differs.
@@ -394,6 +405,7 @@ fn upsert(
         name: name.to_string(),
         fields,
         calls,
+        label: before.get("label").and_then(Value::as_str).map(str::to_owned),
     })
 }
 

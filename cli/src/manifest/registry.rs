@@ -2,25 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use hub_core::access::AccessRule;
 use hub_core::breaker;
 use hub_core::canonical_json::canonical;
 use hub_core::error::code;
 use hub_core::id::{ScheduleName, ServiceName};
-use hub_core::registry::{HealthCheck, Service, default_settings};
+use hub_core::registry::{HealthCheck, Instance, Service, default_settings};
+use hub_types::access::AccessRuleItem;
 use hub_types::breaker::BreakerInput;
 use hub_types::enums::{HealthCheckKind, SettingOwner};
 use hub_types::service_settings::Setting;
 use hub_types::service_view::ServicePage;
 use message_hub_client::{Call, Client, Error};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::Fields;
 use super::file::SubscriptionFilters;
-use crate::access::read_rules;
+use crate::access::read_items;
 use crate::output;
 use crate::pages::read_all;
 
@@ -29,9 +29,7 @@ pub(super) struct Registry {
     pub(super) services: BTreeMap<ServiceName, RegisteredService>,
     pub(super) topics: BTreeMap<ServiceName, RegisteredTopic>,
     pub(super) schedules: BTreeMap<ScheduleName, RegisteredSchedule>,
-    pub(super) access: BTreeMap<ServiceName, AccessRule>,
-    /// Whether settings have owners. Until then, a manifest is a registration like any other.
-    pub(super) records_owners: bool,
+    pub(super) access: BTreeMap<ServiceName, AccessRuleItem>,
     default_max_concurrency: Option<u16>,
 }
 
@@ -52,11 +50,45 @@ pub(super) struct RegisteredService {
     fields: Value,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub(super) struct RegisteredInstance {
     pub(super) id: String,
     pub(super) url: String,
     pub(super) weight: u16,
+    /// By owner.
+    #[serde(default)]
+    pub(super) weights: BTreeMap<String, u16>,
+}
+
+impl RegisteredInstance {
+    pub(super) fn has_weight_of(&self, owner: SettingOwner) -> bool {
+        self.weights.contains_key(owner.as_str())
+    }
+
+    /// As a manifest would name it, without a default weight that it does not own.
+    pub(super) fn exported(&self) -> Value {
+        let mut instance = json!({"id": self.id, "url": self.url});
+        if self.weight != Instance::DEFAULT_WEIGHT || self.has_weight_of(SettingOwner::Manifest) {
+            instance["weight"] = self.weight.into();
+        }
+        instance
+    }
+}
+
+/// Who has set the fields of a subscription or a schedule.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Ownership {
+    /// By the name of the field.
+    pub(super) owners: BTreeMap<String, String>,
+    /// By owner.
+    pub(super) overridden: Fields,
+}
+
+impl Ownership {
+    pub(super) fn is_operators(&self, field: &str) -> bool {
+        self.owners.get(field).is_some_and(|owner| owner == SettingOwner::Operator.as_str())
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -72,6 +104,10 @@ pub(super) struct RegisteredTopic {
 pub(super) struct RegisteredSubscription {
     pub(super) service: ServiceName,
     pub(super) label: Option<String>,
+    #[serde(default)]
+    pub(super) warnings: Vec<String>,
+    #[serde(flatten)]
+    pub(super) ownership: Ownership,
     #[serde(flatten)]
     pub(super) filters: SubscriptionFilters,
 }
@@ -85,6 +121,8 @@ pub(super) struct RegisteredSchedule {
     /// See [`read_entries`].
     #[serde(default)]
     pub(super) is_inexact: bool,
+    #[serde(flatten)]
+    pub(super) ownership: Ownership,
     /// Its settings and its state.
     #[serde(flatten)]
     fields: Value,
@@ -139,8 +177,7 @@ impl Registry {
         let page: ServicePage = client.send(Call::get("/api/v1/services?limit=1")).await?.json()?;
         Ok(Self {
             schedules,
-            access: read_rules(client).await?,
-            records_owners: page.records_owners,
+            access: read_items(client).await?.into_iter().map(|item| (item.name.clone(), item)).collect(),
             default_max_concurrency: Some(page.default_max_concurrency),
             ..Self::new(services, topics)
         })
@@ -153,6 +190,14 @@ impl Registry {
             topics: topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
             ..Self::default()
         }
+    }
+
+    pub(super) fn subscription(
+        &self,
+        topic: &ServiceName,
+        service: &ServiceName,
+    ) -> Option<&RegisteredSubscription> {
+        self.topics.get(topic)?.subscriptions.iter().find(|one| one.service == *service)
     }
 
     /// Each subscription with its topic.
@@ -235,9 +280,11 @@ impl RegisteredService {
 async fn read_entries<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
     let parse = |item: Box<RawValue>| {
         let mut entry = output::parse(item.get().as_bytes())?;
-        for pointer in ["/metadata", "/overridden/manifest/metadata", "/message/content", "/message/metadata"]
+        let places = ["/metadata", "/message/content", "/message/metadata"];
+        for pointer in
+            places.into_iter().flat_map(|place| [place.to_owned(), format!("/overridden/manifest{place}")])
         {
-            let Some(field) = entry.pointer_mut(pointer) else { continue };
+            let Some(field) = entry.pointer_mut(&pointer) else { continue };
             let Some(text) = field.as_str() else { continue };
             match serde_json::from_str::<Value>(text) {
                 Ok(value) if canonical(&value.to_string()) == canonical(text) => *field = value,

@@ -2,14 +2,16 @@
 
 use std::path::Path;
 
+use hub_core::id::ServiceName;
 use message_hub_client::Call;
 use serde_json::{Value, from_value, json};
 
+use super::author::Author;
 use super::export::{leave_out_inexact, to_manifest};
 use super::file::Manifest;
-use super::plan::{self, DesiredSchedule, DesiredService};
+use super::plan::{self, DesiredSchedule, DesiredService, Previews};
 use super::registry::{RegisteredSchedule, Registry};
-use super::secrets;
+use super::{prune, secrets};
 
 fn parse(text: &str) -> Result<Manifest, String> {
     Manifest::parse(text).map(|parsed| parsed.value)
@@ -33,7 +35,7 @@ fn registry() -> Registry {
 }
 
 fn pruned(text: &str) -> Result<Vec<String>, String> {
-    let changes = plan::deletions(&parse(text)?, &registry())?;
+    let changes = prune::deletions(&parse(text)?, &registry())?;
     Ok(changes.iter().map(ToString::to_string).collect())
 }
 
@@ -58,6 +60,32 @@ fn pruning_refuses_an_empty_file_a_missing_label_and_a_topic_that_others_use() {
         let error = pruned(text).unwrap_err();
         assert!(error.contains(cause), "{text:?}: {error}");
     }
+}
+
+#[test]
+fn pruning_refuses_what_an_operator_or_another_manifest_has_set() {
+    let by_operator = json!({"service": "mail", "label": "shop", "owners": {"subscribed": "operator"}});
+    for (subscription, cause) in [
+        (json!({"service": "mail", "label": "other"}), "while the manifest other subscribes it to alerts"),
+        (by_operator, "message-hub topics unsubscribe alerts mail"),
+    ] {
+        let topics = from_value(json!([{"name": "alerts", "subscriptions": [subscription]}])).unwrap();
+        let registry = Registry::new(vec![from_value(service("mail", Some("shop"))).unwrap()], topics);
+
+        let error =
+            prune::deletions(&parse("label: shop\ntopics: [other]").unwrap(), &registry).err().unwrap();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn an_export_of_a_label_has_its_subscriptions_of_other_manifests_services() {
+    let mut registry = registry();
+    registry.services.get_mut(&"audit".parse::<ServiceName>().unwrap()).unwrap().label =
+        Some("third".to_owned());
+
+    let exported = json!(to_manifest(&registry, Some("other".to_owned())));
+    assert_eq!(exported["services"], json!({"audit": {"subscriptions": {"orders": {}}}}));
 }
 
 #[test]
@@ -202,7 +230,11 @@ fn planned(manifest: &Value, registry: &Registry) -> Result<Vec<String>, String>
         schedule: schedule(name.as_str(), &fields["message"]),
     });
 
-    let changes = plan::upserts(&manifest, &Vec::from_iter(services), &Vec::from_iter(schedules), registry)?;
+    let previews =
+        Previews { services: services.collect(), schedules: schedules.collect(), ..Previews::default() };
+    // The previews have no labels, so each registered service would seem to change.
+    let author = Author { label: manifest.label.as_deref(), take_over: true };
+    let changes = plan::upserts(&manifest, author, &previews, registry)?;
     Ok(changes.iter().map(ToString::to_string).collect())
 }
 

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use hub_core::registry::TargetUrl;
-use hub_types::enums::HealthCheckKind;
 use hub_types::service::InstanceInput;
-use hub_types::service_settings::{ServiceSettings, SettingsPatch};
 use hub_types::service_view::ServiceView;
 use message_hub_client::{Answer, Call, Client, Error, segment, source};
 
@@ -54,32 +52,13 @@ impl ExistingService {
         crate::output::parse(&self.response.body)
     }
 
-    /// Gives a known address the id and the weight of its instance, for which there are no options.
+    /// Gives a known address the id of its instance, for which there is no option.
     pub(super) fn complete(&self, instance: &mut InstanceInput) {
         let url = instance.url.parse::<TargetUrl>().map(|url| url.to_string());
 
         if let Some(old) = self.view.instances.iter().find(|old| url.as_ref() == Ok(&old.url)) {
-            *instance =
-                InstanceInput { id: old.id.parse().ok(), url: old.url.clone(), weight: Some(old.weight) };
+            instance.id = old.id.parse().ok();
         }
-    }
-
-    /// Whether every node merges a patch. Until the upgrade to 0.6 is finished, a command must send all
-    /// settings.
-    pub(super) const fn takes_patches(&self) -> bool {
-        self.view.owners.is_some()
-    }
-
-    /// All its settings after a patch, as a registration takes them.
-    pub(super) fn patched(&self, patch: &SettingsPatch) -> Result<ServiceSettings, Error> {
-        let mut settings: ServiceSettings = self.response.json()?;
-        patch.apply_to(&mut settings);
-
-        // Without a kind, the hub would take the others as settings of an `http` check.
-        settings.health_check.kind.get_or_insert(HealthCheckKind::None);
-        settings.delivery.rate_per_second.take_if(|rate| *rate == 0);
-        settings.delivery.tenant_concurrency.take_if(|limit| *limit == 0);
-        Ok(settings)
     }
 }
 

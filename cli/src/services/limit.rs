@@ -3,13 +3,12 @@
 use clap::ArgGroup;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::ServiceName;
-use hub_types::service::RegistrationInput;
 use hub_types::service_settings::SettingsPatch;
 use message_hub_client::{Call, Client};
 
 use super::existing::ExistingService;
 use super::register::note_warnings;
-use super::{BASE, service_path};
+use super::service_path;
 use crate::{Failure, Output, completers, output};
 
 #[derive(Debug, clap::Args)]
@@ -53,15 +52,9 @@ impl Limit {
             )));
         }
 
-        let response = client.send(self.change_call(&before)?).await?;
+        let response = client.send(self.change_call()).await?;
         let registered = output::parse(&response.body)?;
         note_warnings(&registered);
-        if !before.takes_patches() {
-            output::note(
-                "warning: the next registration with settings resets these limits. To make them last, finish the \
-                 upgrade, and set them again",
-            );
-        }
         if !output.is_table() {
             return output.raw(&response.body);
         }
@@ -80,7 +73,7 @@ impl Limit {
         Ok(())
     }
 
-    fn change_call(&self, before: &ExistingService) -> Result<Call, Failure> {
+    fn change_call(&self) -> Call {
         let mut patch = SettingsPatch::default();
         patch.set.delivery.max_concurrency = self.max_concurrency;
         patch.set.delivery.min_concurrency = self.min_concurrency;
@@ -88,14 +81,6 @@ impl Limit {
         patch.set.delivery.rate_per_second = if self.no_rate { Some(0) } else { self.rate };
         patch.set.delivery.tenant_concurrency =
             if self.no_tenant_concurrency { Some(0) } else { self.tenant_concurrency };
-        if before.takes_patches() {
-            return Ok(Call::patch(service_path(&self.name, "")).json(patch.to_json().to_string()));
-        }
-
-        let settings = before.patched(&patch)?;
-        let input =
-            RegistrationInput { name: self.name.to_string(), settings, ..RegistrationInput::default() };
-        let body = serde_json::to_string(&input).map_err(Failure::failed)?;
-        Ok(Call::post(format!("{BASE}/register")).json(body).if_match(Some(before.view.revision)))
+        Call::patch(service_path(&self.name, "")).json(patch.to_json().to_string())
     }
 }

@@ -32,7 +32,10 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Register a service, or change it; shows its signing secret once.
+    /// Register a service, or change what you name; shows its signing secret once.
+    ///
+    /// With the scope cluster:admin, these settings override those of a manifest and of the service itself,
+    /// until you give them back with `services unset`.
     Register(Box<register::Register>),
     /// List services.
     List {
@@ -229,6 +232,8 @@ const BLOCKED_KEYS: &[Column] = &[
 ];
 
 const BASE: &str = "/api/v1/services";
+/// Registers a service, or changes only what the body names.
+const REGISTER: &str = "/api/v1/services/register?operator=true";
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.client.client()?;
@@ -236,6 +241,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     match &args.command {
         Command::Register(register) => return register.run(&client, output).await,
         Command::Limit(limit) => return limit.run(&client, output).await,
+        Command::Unset(unset) if let Some(instance) = &unset.weight => {
+            return unset.give_back_weight(&client, output, instance).await;
+        }
         Command::Watch(watched) => return watched.list_watch().run(&client, output).await,
         Command::Deregister(removal) => removal.confirm(&client).await?,
         _ => {}
@@ -415,7 +423,7 @@ mod tests {
     #[test]
     fn the_short_form_is_enough() {
         let call = parsed(&["register", "demo", "http://10.0.0.5:9000"]);
-        assert_eq!(call.path, "/api/v1/services/register");
+        assert_eq!(call.path, "/api/v1/services/register?operator=true");
         assert_eq!(
             call.body.unwrap(),
             "{\"name\":\"demo\",\"instances\":[{\"url\":\"http://10.0.0.5:9000/\"}]}"

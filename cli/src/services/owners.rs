@@ -3,13 +3,14 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap_complete::ArgValueCompleter;
-use hub_core::id::ServiceName;
+use hub_core::id::{InstanceId, ServiceName};
 use hub_types::service_settings::{Setting, SettingsPatch};
-use message_hub_client::{Answer, Call};
+use message_hub_client::{Answer, Call, Client};
 use serde_json::{Value, json};
 
+use super::existing::ExistingService;
 use super::register::note_warnings;
-use super::service_path;
+use super::{INSTANCES, REGISTER, service_path};
 use crate::output::Column;
 use crate::{Failure, Output, completers, output};
 
@@ -22,8 +23,11 @@ pub(super) struct Unset {
     #[arg(add = ArgValueCompleter::new(completers::services))]
     name: ServiceName,
     /// The settings, as `services get` lists them.
-    #[arg(required = true, value_name = "SETTING", hide_possible_values = true, value_parser = setting_parser())]
+    #[arg(required_unless_present = "weight", value_name = "SETTING", hide_possible_values = true, value_parser = setting_parser())]
     settings: Vec<Setting>,
+    /// The weight of this instance instead.
+    #[arg(long, value_name = "ID", conflicts_with = "settings")]
+    pub(super) weight: Option<InstanceId>,
 }
 
 fn setting_parser() -> impl clap::builder::TypedValueParser<Value = Setting> {
@@ -35,6 +39,26 @@ impl Unset {
         let patch =
             SettingsPatch { unset: self.settings.iter().copied().collect(), ..SettingsPatch::default() };
         Call::patch(service_path(&self.name, "")).json(patch.to_json().to_string())
+    }
+
+    /// Gives back the weight of an instance, and shows the instances as they are then.
+    pub(super) async fn give_back_weight(
+        &self,
+        client: &Client,
+        output: Output,
+        id: &InstanceId,
+    ) -> Result<(), Failure> {
+        let name = &self.name;
+        let view = ExistingService::parse(client.send(Call::get(service_path(name, ""))).await?)?.view;
+        let instance = view.instances.iter().find(|instance| instance.id == id.as_str());
+        let instance = instance.ok_or_else(|| Failure::Usage(format!("{name} has no instance {id}")))?;
+
+        let body = json!({"name": name, "instances": [{"id": id, "url": instance.url, "weight": null}]});
+        let response = client.send(Call::post(REGISTER).json(body.to_string())).await?;
+        if !output.is_table() {
+            return output.raw(&response.body);
+        }
+        output::print_list(&output::parse(&response.body)?, "/service/instances", INSTANCES)
     }
 
     /// Shows the values that apply now.

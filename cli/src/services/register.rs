@@ -1,7 +1,7 @@
 //! `services register`: makes the registration from the arguments, and says what to do after it.
 
 use hub_core::id::ServiceName;
-use hub_core::registry::{HealthCheck, TargetUrl, needs_push};
+use hub_core::registry::{TargetUrl, needs_push};
 use hub_types::enums::{DeliveryMode, HealthCheckKind, KeyOrdering};
 use hub_types::service::{InstanceInput, RegistrationInput};
 use hub_types::service_settings::{DeliveryInput, HealthCheckInput, ServiceSettings, Setting, SettingsPatch};
@@ -11,11 +11,11 @@ use url::Url;
 
 use super::existing::ExistingService;
 use super::health::mark_unchecked;
-use super::{BASE, INSTANCES};
+use super::{INSTANCES, REGISTER};
 use crate::arg_parsers::{self, Addresses, json_text, one_of, saturate};
 use crate::{Failure, Output, output, time_args};
 
-/// Register a service, or change it.
+/// Register a service, or change what you name.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  message-hub services register demo http://10.0.0.5:9000\n  message-hub services \
@@ -35,7 +35,7 @@ pub(super) struct Register {
     /// [default: as it is, or skip_dead_letters].
     #[arg(long, value_parser = one_of::<KeyOrdering>(KeyOrdering::WORDS), conflicts_with = "file")]
     ordering: Option<KeyOrdering>,
-    /// The whole registration as JSON; - reads standard input.
+    /// The registration as JSON; - reads standard input.
     #[arg(long, value_name = "FILE|-", conflicts_with_all = ["name", "addresses", "path", "attempt_timeout", "types", "tags",
         "health_check", "health_interval", "max_concurrency", "min_concurrency", "rate"])]
     file: Option<String>,
@@ -78,20 +78,6 @@ pub(super) struct Register {
     if_match: Option<u64>,
 }
 
-/// The settings that go back to their defaults if the command has other settings, but leaves their option
-/// out.
-const RESET_IF_LEFT_OUT: [Setting; 9] = [
-    Setting::Path,
-    Setting::Timeout,
-    Setting::MaxConcurrency,
-    Setting::Rate,
-    Setting::CheckKind,
-    Setting::CheckPath,
-    Setting::CheckInterval,
-    Setting::MessageTypes,
-    Setting::Tags,
-];
-
 /// Prints the warnings in the response to a registration.
 pub(super) fn note_warnings(registered: &Value) {
     for warning in registered["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
@@ -107,8 +93,8 @@ impl Register {
         let requested = output::parse(body.as_bytes()).unwrap_or_default();
         let before = ExistingService::read(client, requested["name"].as_str().unwrap_or_default()).await?;
         let call = match &before {
-            Some(before) if self.file.is_none() => self.change_call(before)?,
-            _ => self.call_with_body("", body),
+            Some(before) if self.file.is_none() => self.change_call(before),
+            _ => self.call_with_body(body),
         };
 
         let response = client.send(call).await?;
@@ -118,13 +104,6 @@ impl Register {
 
         let before = before.map(|before| before.to_json()).transpose()?;
         let service = &registered["service"];
-        let reset = before.as_ref().map(|before| reset_settings(&self.settings(), before, service));
-        if let Some(reset) = reset.filter(|reset| !reset.is_empty()) {
-            output::note(&format!(
-                "back at the default, since the command leaves it out: {}. To keep such a setting, give it, too",
-                reset.join(", ")
-            ));
-        }
         if output.is_table() {
             let added =
                 before.and_then(|before| added_instance_notice(&before, service, &addresses(&requested)));
@@ -136,49 +115,27 @@ impl Register {
 
     /// The call that registers a new service.
     pub(super) fn call(&self) -> Result<Call, Failure> {
-        Ok(self.call_with_body("", self.body()?))
+        Ok(self.call_with_body(self.body()?))
     }
 
-    /// The call that changes a service, and keeps the settings for which the command has no option.
-    fn change_call(&self, before: &ExistingService) -> Result<Call, Failure> {
+    /// The call that changes a service, whose instances keep their ids.
+    fn change_call(&self, before: &ExistingService) -> Call {
+        let mut patch = SettingsPatch { set: self.settings(), ..SettingsPatch::default() };
+        if self.mode == Some(DeliveryMode::Pull) {
+            let push_only = Setting::ALL.iter().copied().filter(|setting| needs_push(*setting));
+            patch.unset.extend(push_only.filter(|setting| !patch.set.has(*setting)));
+        }
+
         let mut input = self.input();
         input.instances.iter_mut().for_each(|instance| before.complete(instance));
-        // With addresses only, the hub keeps all settings. It refuses the name of a topic in any case.
-        if input.settings == ServiceSettings::default() || before.view.delivery.mode == "topic" {
-            return Ok(self.call_with_body("", json!(input).to_string()));
-        }
-
-        let patch = self.patch(before);
-        if before.takes_patches() {
-            let mut body = patch.to_json();
-            body["name"] = json!(input.name);
-            body["instances"] = json!(input.instances);
-            return Ok(self.call_with_body("?merge=true", body.to_string()));
-        }
-
-        input.settings = before.patched(&patch)?;
-        let body = serde_json::to_string(&input).map_err(Failure::failed)?;
-        Ok(self.call_with_body("", body).if_match(self.if_match.or(Some(before.view.revision))))
+        let mut body = patch.to_json();
+        body["name"] = json!(input.name);
+        body["instances"] = json!(input.instances);
+        self.call_with_body(body.to_string())
     }
 
-    fn patch(&self, ExistingService { view, .. }: &ExistingService) -> SettingsPatch {
-        let set = self.settings();
-        let mut unset = Vec::from(RESET_IF_LEFT_OUT);
-
-        if self.mode == Some(DeliveryMode::Pull) {
-            unset.extend(Setting::ALL.iter().copied().filter(|setting| needs_push(*setting)));
-        }
-        // A check must end before the next one begins.
-        let interval_s = set.health_check.interval_s.unwrap_or_else(|| HealthCheck::default().interval_s);
-        if view.health_check.timeout_s > interval_s {
-            unset.push(Setting::CheckTimeout);
-        }
-
-        SettingsPatch { unset: unset.into_iter().filter(|setting| !set.has(*setting)).collect(), set }
-    }
-
-    fn call_with_body(&self, query: &str, body: String) -> Call {
-        Call::post(format!("{BASE}/register{query}")).json(body).if_match(self.if_match)
+    fn call_with_body(&self, body: String) -> Call {
+        Call::post(REGISTER).json(body).if_match(self.if_match)
     }
 
     fn body(&self) -> Result<String, Failure> {
@@ -233,25 +190,6 @@ impl Register {
             ..ServiceSettings::default()
         }
     }
-}
-
-/// The settings that are back at their defaults because `given` leaves them out, and what they were.
-fn reset_settings(given: &ServiceSettings, before: &Value, now: &Value) -> Vec<String> {
-    if *given == ServiceSettings::default() {
-        return Vec::new();
-    }
-
-    // A check of another kind has another path, or none.
-    let is_left_out = |setting: &Setting| match setting {
-        Setting::CheckPath => !given.has(Setting::CheckKind),
-        _ => !given.has(*setting),
-    };
-    let describe = |setting: Setting| {
-        let pointer = setting.pointer();
-        let was = before.pointer(&pointer).filter(|was| Some(*was) != now.pointer(&pointer))?;
-        Some(format!("{setting} (it was {was})"))
-    };
-    RESET_IF_LEFT_OUT.into_iter().filter(is_left_out).filter_map(describe).collect()
 }
 
 /// The instances of a service or a registration.
@@ -347,23 +285,6 @@ mod tests {
         }
         assert!(parsed(&["--health-tcp", "--health-ttl"]).is_err(), "a service has one check");
         assert!(parsed(&["--health-interval", "30s"]).is_err(), "there is no check to repeat");
-    }
-
-    #[test]
-    fn what_is_reset_is_named_with_its_old_value() {
-        let before = json!({
-            "delivery": {"path": "/in", "timeout_ms": 10000, "rate_per_second": 50},
-            "health_check": {"kind": "http", "path": "/up", "interval_s": 60}, "tags": ["x"],
-        });
-        let now = json!({
-            "delivery": {"path": "/messages", "timeout_ms": 10000},
-            "health_check": {"kind": "tcp", "path": "/health", "interval_s": 60}, "tags": ["y"],
-        });
-        let reset = |options: &[&str]| reset_settings(&parsed(options).unwrap().settings(), &before, &now);
-
-        let with_check = reset(&["--health-tcp", "--health-interval", "60s", "--tag", "y"]);
-        assert_eq!(with_check, ["delivery.path (it was \"/in\")", "delivery.rate_per_second (it was 50)"]);
-        assert!(reset(&["--tag", "y"]).contains(&"health_check.kind (it was \"http\")".to_owned()));
     }
 
     #[test]

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use hub_core::time::Timestamp;
+use hub_core::topic::SubscriptionValues;
 use indicatif::ProgressBar;
-use message_hub_client::{
-    BackfillPreview, BackfillView, Call, Client, SubscribeInput, SubscriptionInput, SubscriptionView,
-    TopicView,
-};
+use message_hub_client::{BackfillPreview, BackfillView, Call, Client, SubscriptionView, TopicView};
+use serde_json::{Value, json};
 
 use super::SubscriptionName;
 use crate::watch::is_transient;
@@ -35,13 +34,15 @@ pub(super) struct Args {
 }
 
 impl Args {
-    pub(super) fn add_to(&self, subscription: SubscriptionInput) -> SubscribeInput {
-        SubscribeInput {
-            subscription,
-            since: self.since,
-            rate_per_second: self.rate,
-            dry_run: self.dry_run.then_some(true),
+    /// The patch with these filters.
+    pub(super) fn add_to(&self, filters: &SubscriptionValues) -> Value {
+        let mut body = json!(filters);
+        if let Some(since) = self.since {
+            body["since"] = json!(since);
+            body["rate_per_second"] = json!(self.rate);
+            body["dry_run"] = json!(self.dry_run);
         }
+        body
     }
 }
 

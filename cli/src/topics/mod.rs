@@ -2,21 +2,20 @@
 
 mod backfill;
 
-use std::collections::BTreeMap;
-
 use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::ServiceName;
+use hub_core::topic::SubscriptionValues;
 use hyper::StatusCode;
-use message_hub_client::{Answer, Call, SubscriptionInput, SubscriptionView, TopicPage, TopicView};
+use message_hub_client::{Answer, Call, SubscriptionView, TopicPage, TopicView};
 use serde_json::json;
 
 use super::args::ClientArgs;
 use super::messages::PageArgs;
-use super::{Failure, Output, arg_parsers, completers, name_use, output};
+use super::{Failure, Output, arg_parsers, completers, name_use, output, owners};
 
 const BASE: &str = "/api/v1/topics";
-const SUBSCRIPTION_TITLES: [&str; 3] = ["SUBSCRIBER", "TYPES", "METADATA"];
+const SUBSCRIPTION_TITLES: [&str; 4] = ["SUBSCRIBER", "TYPES", "METADATA", "SET BY"];
 
 /// Create topics, and subscribe services to them.
 #[derive(Debug, clap::Args)]
@@ -53,7 +52,10 @@ enum Command {
         #[arg(long, short = 'y')]
         yes: bool,
     },
-    /// Subscribe a service to a topic, or replace its filters.
+    /// Subscribe a service to a topic, or change the filters that you name.
+    ///
+    /// With the scope cluster:admin, these filters override those of a manifest and of the service itself,
+    /// until you give them back with `topics unset`.
     Subscribe {
         #[command(flatten)]
         name: SubscriptionName,
@@ -66,6 +68,15 @@ enum Command {
         metadata: Vec<(String, String)>,
         #[command(flatten)]
         backfill: backfill::Args,
+    },
+    /// Give back filters that you have set; those of a manifest or of the service apply again.
+    #[command(after_help = "Example:\n  message-hub topics unset orders audit message_types metadata.region")]
+    Unset {
+        #[command(flatten)]
+        name: SubscriptionName,
+        /// message_types, metadata, metadata.NAME, or subscribed to leave the subscription to its other owners.
+        #[arg(required = true, value_name = "FIELD")]
+        fields: Vec<String>,
     },
     /// End the subscription of a service.
     Unsubscribe(SubscriptionName),
@@ -135,12 +146,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             Ok(())
         }
         Command::Subscribe { name, types, metadata, backfill } => {
-            let input = backfill.add_to(filters(&types, metadata));
-            let response = client.send(Call::put(name.path()).json(json!(input).to_string())).await?;
+            let body = backfill.add_to(&filters(&types, metadata));
+            let response = client.send(Call::patch(name.path()).json(body.to_string())).await?;
 
-            let subscription = response.json()?;
-            output.rows(&SUBSCRIPTION_TITLES, &[subscription_row(&subscription)], &response.json()?)?;
+            let subscription = show_subscription(output, &response)?;
             backfill::report(&client, &name, subscription, response.status == StatusCode::CREATED).await
+        }
+        Command::Unset { name, fields } => {
+            let body = owners::unset_patch(fields.iter().map(String::as_str));
+            show_subscription(output, &client.send(Call::patch(name.path()).json(body)).await?).map(drop)
         }
         Command::Unsubscribe(name) => {
             client.send(Call::delete(name.path())).await?;
@@ -150,16 +164,22 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-fn filters(types: &[String], entries: Vec<(String, String)>) -> SubscriptionInput {
-    let mut metadata: BTreeMap<String, Vec<String>> = BTreeMap::new();
+fn filters(types: &[String], entries: Vec<(String, String)>) -> SubscriptionValues {
+    let mut filters = SubscriptionValues::default();
+    if !types.is_empty() {
+        filters.message_types = Some(arg_parsers::split_list(types).into_iter().map(str::to_owned).collect());
+    }
     for (name, value) in entries {
-        metadata.entry(name).or_default().push(value);
+        filters.metadata.entry(name).or_default().push(value);
     }
-    SubscriptionInput {
-        message_types: arg_parsers::split_list(types).into_iter().map(str::to_owned).collect(),
-        metadata,
-        label: None,
-    }
+    filters
+}
+
+fn show_subscription(output: Output, response: &Answer) -> Result<SubscriptionView, Failure> {
+    let subscription: SubscriptionView = response.json()?;
+    output.rows(&SUBSCRIPTION_TITLES, &[subscription_row(&subscription)], &response.json()?)?;
+    owners::print_warnings(&subscription.warnings);
+    Ok(subscription)
 }
 
 fn show(output: Output, response: &Answer) -> Result<(), Failure> {
@@ -208,5 +228,5 @@ fn subscription_row(subscription: &SubscriptionView) -> Vec<String> {
     let types = if message_types.is_empty() { "*".to_owned() } else { message_types.join(", ") };
     let entries: Vec<_> =
         metadata.iter().map(|(name, values)| format!("{name}={}", values.join("|"))).collect();
-    vec![service.clone(), types, entries.join(", ")]
+    vec![service.clone(), types, entries.join(", "), owners::describe(subscription.owners.as_ref())]
 }

@@ -70,10 +70,15 @@ async fn suggested_rules_cover_schedules_and_compensations_and_are_applied_expor
     );
 
     // The schedule and the subscription that these rules deny do not keep the export from being applied.
-    user.succeed("access set billing --no-senders").await?;
-    user.succeed("access set orders --no-subscribers").await?;
+    assert_eq!(user.run("access set billing --no-senders").await?.0, Some(2), "it must name the mode");
+    user.succeed("access set billing --no-senders --enforce").await?;
+    user.succeed("access set orders --no-subscribers --enforce").await?;
     fs::write(folder.path().join("all.yaml"), user.succeed("export").await?.to_string())?;
-    assert_eq!(user.succeed("apply -f all.yaml").await?, json!([]));
+    let applied = user.succeed("apply -f all.yaml --take-over").await?;
+    assert!(
+        applied.as_array().context("no list")?.iter().all(|change| change["kind"] == "access"),
+        "{applied}"
+    );
     node.stop().await;
     Ok(())
 }
@@ -89,7 +94,7 @@ async fn a_rule_stops_copies_the_runs_of_schedules_and_resends() -> anyhow::Resu
 
     user.succeed("access set orders --subscriber billing --report").await?;
     assert_eq!(publish().await?["copies"][0]["target_service"], "mail");
-    user.succeed("access set orders --subscriber billing").await?;
+    user.succeed("access set orders --enforce").await?;
     assert_eq!(publish().await?["copies"], json!([]));
     assert_eq!(user.succeed("topics get orders").await?["subscriptions"][0]["denied"], true);
 
@@ -101,9 +106,7 @@ async fn a_rule_stops_copies_the_runs_of_schedules_and_resends() -> anyhow::Resu
     })
     .await?;
 
-    let replaced =
-        user.command("access set orders --no-senders").env("MESSAGE_HUB_URL", user.url).output().await?;
-    assert!(String::from_utf8(replaced.stderr)?.contains("who may subscribe; now everyone may"));
+    assert_eq!(user.succeed("access set orders --no-senders").await?["subscribers"], json!(["billing"]));
     let (_, job) = user.run("messages resend --service orders --yes --reason test").await?;
     assert_eq!([&job["done"], &job["failed"]], [0, 2], "{job}");
     assert_eq!(user.succeed("access denials").await?.as_array().map(Vec::len), Some(4));

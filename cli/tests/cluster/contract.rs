@@ -377,6 +377,7 @@ async fn topics_and_consumers(api: &Contract, url: &str, name: &str) -> anyhow::
     .await?;
     call(201, Method::PUT, &topic).await?;
     call(201, Method::PUT, &subscription).await?;
+    call(200, Method::PATCH, &subscription).await?;
     call(200, Method::GET, &topic).await?;
     call(200, Method::GET, "/api/v1/topics").await?;
 
@@ -447,6 +448,7 @@ async fn sagas_and_schedules(api: &Contract, url: &str, name: &str) -> anyhow::R
 
     let schedule = format!("/api/v1/schedules/{name}");
     call(201, Method::PUT, &schedule, Some(json!({"cron": "@yearly", "message": message(name)}))).await?;
+    call(200, Method::PATCH, &schedule, Some(json!({"cron": "@monthly"}))).await?;
     for (status, action) in [(200, "disable"), (202, "run"), (200, "enable")] {
         call(status, Method::POST, &format!("{schedule}/{action}"), None).await?;
     }
@@ -474,6 +476,7 @@ async fn access_and_revocations(api: &Contract, url: &str, name: &str) -> anyhow
         let path = format!("/api/v1/{kind}/{name}-guarded/access");
         api.expect_status(201, Method::PUT, url, &path, Some(json!({"senders": [{"service": "shop"}]})))
             .await?;
+        api.expect_status(200, Method::PATCH, url, &path, Some(json!({"mode": "report"}))).await?;
         call(200, Method::GET, &path).await?;
         call(200, Method::GET, "/api/v1/access").await?;
         call(204, Method::DELETE, &path).await?;

@@ -59,8 +59,9 @@ async fn apply_changes_only_the_difference_and_an_export_has_none() -> anyhow::R
     }
 
     fs::write(folder.path().join("hub.yaml"), "services: {stock: {url: 'http://127.0.0.1:2'}}")?;
-    user.succeed("apply -f hub.yaml").await?;
-    let instance = json!({"id": "127.0.0.1-2", "url": "http://127.0.0.1:2", "weight": 100});
+    assert_eq!(user.run("apply -f hub.yaml").await?.0, Some(2), "it lacks the label of the service");
+    user.succeed("apply -f hub.yaml --take-over").await?;
+    let instance = json!({"id": "127.0.0.1-2", "url": "http://127.0.0.1:2"});
     assert_eq!(
         user.succeed("export --label shop").await?["services"]["stock"],
         json!({"instances": [instance], "subscriptions": {"orders": {"message_types": ["order.*"]}}})
@@ -151,8 +152,10 @@ async fn schedules_are_applied_with_their_targets_exported_and_pruned() -> anyho
     }
     user.succeed("schedules disable nightly").await?;
     assert_eq!(user.succeed("apply -f hub.yaml").await?, json!([]), "an operator's decision stays");
+    user.succeed("schedules enable nightly").await?;
     write(user.succeed("export --label shop").await?.to_string())?;
     assert_eq!(user.succeed("apply -f hub.yaml --prune").await?, json!([]));
+    user.succeed("schedules disable nightly").await?;
 
     write(schedule("mail", "new"))?;
     assert_eq!(user.run("apply -f hub.yaml --prune --yes").await?.0, Some(2), "its target cannot be pruned");

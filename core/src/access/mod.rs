@@ -5,10 +5,12 @@ mod grant;
 mod principal;
 mod revocation;
 mod rule;
+mod values;
 
 pub use actor::Actor;
 pub use grant::{Grant, ISSUER_SEPARATOR, Identity, check_managed_pattern};
-pub use hub_types::access::{AccessMode, AccessRule, AllowedSender, Denial, ENLIST_TYPE};
+pub use hub_types::access::{AccessMode, AccessRule, AllowedSender, Denial, ENLIST_TYPE, RuleValues};
 pub use principal::{Principal, Scope, TokenInfo, UnknownScope};
 pub use revocation::{Revocation, RevocationKey, Revocations};
 pub use rule::{AccessRules, check_rule, enforce};
+pub use values::RuleField;

@@ -20,7 +20,7 @@ const MAX_REVOCATIONS: usize = 100_000;
 /// Needs [`Formats::V0_4`]. Replies with `Changed`: how many rules or revocations it has added or removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessCommand {
-    /// Sets a rule. Without a label, it keeps that of the old one.
+    /// Sets a rule, which then has no owners. Without a label, it keeps that of the old one.
     PutRule {
         /// The service or the topic.
         name: ServiceName,
@@ -115,10 +115,13 @@ pub(super) fn apply(state: &mut State, command: &AccessCommand) -> Result<Cached
         AccessCommand::Revoke { revocation } => revoke(state, revocation).map_err(invalid)?,
         AccessCommand::Lift { key } => state.revocations.0.remove(key).is_some(),
     };
+    if let AccessCommand::PutRule { name, .. } | AccessCommand::DeleteRule { name } = command {
+        state.rule_owners.remove(name);
+    }
     Ok(CachedReply::Changed(is_changed.into()))
 }
 
-fn put_rule(state: &mut State, name: &ServiceName, rule: &AccessRule) -> Result<bool, FieldError> {
+pub(super) fn put_rule(state: &mut State, name: &ServiceName, rule: &AccessRule) -> Result<bool, FieldError> {
     let is_service = state.services.get(name).is_some_and(|service| !service.is_topic());
     if let Some(error) = check_rule(rule, is_service).into_iter().next() {
         return Err(error);

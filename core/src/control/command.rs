@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessCommand, BreakerCommand, DatabaseCommand, Formats, JobCommand, SagaCommand, ScheduleCommand,
-    ServiceUpdate, TopicCommand, TransactionCommand,
+    AccessCommand, BreakerCommand, DatabaseCommand, Formats, JobCommand, RuleUpdate, SagaCommand,
+    ScheduleCommand, ScheduleUpdate, ServiceUpdate, SubscriptionUpdate, TopicCommand, TransactionCommand,
 };
 use crate::breaker;
 use crate::delivery::RetryPolicy;
@@ -367,6 +367,23 @@ pub enum Command {
         /// If set, it must be at this revision.
         revision: Option<u64>,
     },
+    /// Like `OwnDeregister`, for the manifest that owns the service. Needs [`Formats::V0_7`].
+    Prune {
+        /// The service.
+        service: ServiceName,
+        /// The label of the manifest.
+        label: Option<Arc<str>>,
+        /// Remove it even if it takes part in open transactions.
+        force: bool,
+        /// If set, it must be at this revision.
+        revision: Option<u64>,
+    },
+    /// One owner's change of a subscription.
+    UpdateSubscription(Box<SubscriptionUpdate>),
+    /// One owner's change of a schedule.
+    UpdateSchedule(Box<ScheduleUpdate>),
+    /// One owner's change of an access rule.
+    UpdateRule(Box<RuleUpdate>),
     /// A command about circuit breakers.
     Breaker(BreakerCommand),
     /// A command about transactions.

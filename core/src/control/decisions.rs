@@ -2,8 +2,8 @@
 //! breaker, and the settings of the service.
 //!
 //! A service cannot end them, and they apply again if it removes itself or an instance and registers anew.
-//! What a service asks for itself comes as `OwnChange` or `OwnDeregister`; all other commands have an
-//! operator's authority.
+//! What a service asks for itself comes as `OwnChange` or `OwnDeregister`, and a manifest's removal as
+//! `Prune`. All other commands have an operator's authority.
 
 use std::sync::Arc;
 
@@ -11,10 +11,11 @@ use hub_types::enums::SettingOwner;
 
 use super::requests::CachedReply;
 use super::services::{self, service_reply};
-use super::{Formats, OperatorDecisions, Refusal, ServiceChange, State, pauses, topics};
+use super::{Formats, OperatorDecisions, Refusal, ServiceChange, State, pauses, subscriptions, topics};
 use crate::breaker::{Mode, Record};
 use crate::id::{InstanceId, ServiceName};
-use crate::registry::{Pause, PauseCause, Service};
+use crate::ownership::check_label;
+use crate::registry::{OwnedSettings, Pause, PauseCause, Service, Weights};
 
 impl State {
     /// The pause of a registered service, if an operator asked for it. A service's own pause bears its name.
@@ -51,7 +52,7 @@ impl State {
 }
 
 fn has_operator_settings(service: &Service) -> bool {
-    service.owners.as_ref().is_some_and(|owned| owned.by_owner.contains_key(&SettingOwner::Operator))
+    service.owners.as_ref().is_some_and(|owned| owned.settings.by_owner.contains_key(&SettingOwner::Operator))
 }
 
 /// Changes the decisions about a service. The table holds no empty entry.
@@ -108,6 +109,31 @@ pub(super) fn own_deregister(
     revision: Option<u64>,
 ) -> Result<CachedReply, Refusal> {
     services::check_formats(state, Formats::V0_3)?;
+    deregister_as(state, SettingOwner::Registration, name, force, revision)
+}
+
+/// `Prune`: keeps the operators' decisions, too.
+pub(super) fn prune(
+    state: &mut State,
+    name: &ServiceName,
+    label: Option<&Arc<str>>,
+    force: bool,
+    revision: Option<u64>,
+) -> Result<CachedReply, Refusal> {
+    services::check_formats(state, Formats::V0_7)?;
+    check_label(SettingOwner::Manifest, label, services::find(state, name)?.label.as_ref())?;
+    subscriptions::check_prune(state, name, label)?;
+    deregister_as(state, SettingOwner::Manifest, name, force, revision)
+}
+
+/// Removes a service, and keeps what the owners above `owner` have set for its next registration.
+fn deregister_as(
+    state: &mut State,
+    owner: SettingOwner,
+    name: &ServiceName,
+    force: bool,
+    revision: Option<u64>,
+) -> Result<CachedReply, Refusal> {
     topics::require_no_topic(state, name)?;
     if let Some(revision) = revision {
         services::check_revision(state, name, &[revision])?;
@@ -115,23 +141,30 @@ pub(super) fn own_deregister(
     let pause = state.operator_pause(name).cloned();
     let breaker = state.operator_breaker(name).cloned();
     let service = services::find(state, name)?;
-    let settings = service.owners.as_ref().and_then(|owned| owned.set_by_others());
+    let settings = service.owners.as_ref().and_then(|owned| owned.above(owner));
+    let keeps_label = owner < SettingOwner::Manifest && (settings.is_some() || state.owns_all_values());
+
     let reply = services::deregister(state, name, force)?;
+    subscriptions::keep_above(state, name, owner);
     update(state, name, |decisions| {
         decisions.pause = pause;
         decisions.breaker = breaker;
-        decisions.label = service.label.clone().filter(|_| settings.is_some());
-        decisions.settings = settings.map(Arc::new);
+        decisions.label = service.label.clone().filter(|_| keeps_label);
+        // A snapshot has the label only beside settings, even if these are empty.
+        decisions.settings =
+            settings.or_else(|| decisions.label.as_ref().map(|_| OwnedSettings::default())).map(Arc::new);
     });
     Ok(reply)
 }
 
 /// `Deregister`: ends all decisions, also those about a service that has removed itself.
 pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> Result<CachedReply, Refusal> {
-    if state.services.contains_key(name) || !state.decisions.contains_key(name) {
+    let has_decisions = state.decisions.contains_key(name) || state.subscription_owners.contains_key(name);
+    if state.services.contains_key(name) || !has_decisions {
         services::deregister(state, name, force)?;
     }
     state.decisions.remove(name);
+    subscriptions::forget(state, name);
     Ok(CachedReply::Done)
 }
 
@@ -146,7 +179,8 @@ pub(super) fn deregister_at(
     deregister(state, name, force)
 }
 
-/// `DeregisterInstance`: ends the maintenance, also that of an instance that has removed itself.
+/// `DeregisterInstance`: ends the maintenance and an operator's weight, also those of an instance that has
+/// removed itself.
 pub(super) fn deregister_instance(
     state: &mut State,
     index: u64,
@@ -154,10 +188,25 @@ pub(super) fn deregister_instance(
     instance: &InstanceId,
 ) -> Result<CachedReply, Refusal> {
     let had_maintenance = update(state, name, |decisions| decisions.maintenance.remove(instance));
+    let had_weight = unset_operator_weight(state, index, name, instance);
     match services::deregister_instance(state, index, name, instance) {
-        Err(Refusal::NoService | Refusal::NoInstance) if had_maintenance => Ok(CachedReply::Done),
+        Err(Refusal::NoService | Refusal::NoInstance) if had_maintenance || had_weight => {
+            Ok(CachedReply::Done)
+        }
         result => result,
     }
+}
+
+/// Returns whether there was one.
+fn unset_operator_weight(state: &mut State, index: u64, name: &ServiceName, instance: &InstanceId) -> bool {
+    let Some(old) = state.services.get(name).cloned() else { return false };
+    let has_weight =
+        |owned: &&OwnedSettings| owned.weights.owner_of(instance) == Some(SettingOwner::Operator);
+    let Some(mut owned) = old.owners.as_deref().filter(has_weight).cloned() else { return false };
+
+    owned.weights.patch(SettingOwner::Operator, &Weights::new(), [instance.clone()]);
+    services::put(state, index, &old, Service { owners: Some(Arc::new(owned)), ..Service::clone(&old) });
+    true
 }
 
 /// `SetMaintenance`.

@@ -7,7 +7,8 @@ use super::requests::{CachedReply, RequestEntry, RequestTable, fingerprint};
 use super::wire::{decode_snapshot, encode_snapshot};
 use super::{
     Command, Formats, Refusal, Reply, State, access, breakers, database, decisions, effects, formats, jobs,
-    members, pauses, recovery, sagas, schedules, service_update, services, topics, transactions,
+    members, pauses, recovery, rule_update, sagas, schedule_update, schedules, service_update, services,
+    subscriptions, topics, transactions,
 };
 use crate::codec::CodecError;
 use crate::id::RequestId;
@@ -117,6 +118,12 @@ impl Machine {
             Command::OwnDeregister { service, force, revision } => {
                 decisions::own_deregister(state, service, *force, *revision)
             }
+            Command::Prune { service, label, force, revision } => {
+                decisions::prune(state, service, label.as_ref(), *force, *revision)
+            }
+            Command::UpdateSubscription(update) => subscriptions::apply(state, update),
+            Command::UpdateSchedule(update) => schedule_update::apply(state, update),
+            Command::UpdateRule(update) => rule_update::apply(state, update),
             Command::ExpediteRetries { service, retries } => {
                 recovery::expedite_retries(state, service, *retries)
             }

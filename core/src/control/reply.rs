@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::breaker::{Record, Refused};
 use crate::id::{MessageId, NodeId};
 use crate::job::Job;
+use crate::ownership::Conflict;
 use crate::registry::{DeliveryMode, Service};
 use crate::saga::{self, Saga};
 use crate::schedule::{self, Schedule};
@@ -86,6 +87,9 @@ pub enum Refusal {
     /// The schedule refused it.
     #[error(transparent)]
     Schedule(#[from] schedule::Refused),
+    /// Another owner's decision does not allow it.
+    #[error(transparent)]
+    Owner(#[from] Conflict),
 }
 
 impl Refusal {

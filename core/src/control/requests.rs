@@ -227,6 +227,18 @@ pub(super) fn fingerprint(command: &Command) -> u64 {
             }
             Command::Schedule(blank).encode()
         }
+        Command::UpdateSchedule(update) => {
+            let mut blank = update.clone();
+            blank.date = Timestamp::EPOCH;
+            Command::UpdateSchedule(blank).encode()
+        }
+        Command::UpdateSubscription(update) => {
+            let mut blank = update.clone();
+            if let Some(backfill) = &mut blank.backfill {
+                backfill.at = Timestamp::EPOCH;
+            }
+            Command::UpdateSubscription(blank).encode()
+        }
         Command::Access(AccessCommand::Revoke { revocation }) => {
             let revocation = Revocation { issued_until: 0, at: Timestamp::EPOCH, ..revocation.clone() };
             Command::Access(AccessCommand::Revoke { revocation }).encode()

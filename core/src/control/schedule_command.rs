@@ -47,7 +47,8 @@ pub enum ScheduleCommand {
     },
 }
 
-/// What a caller can do with a schedule.
+/// What a caller can do with a schedule. All but `Run` leave it without owners, unlike a
+/// [`ScheduleUpdate`](super::ScheduleUpdate).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduleChange {
     /// Creates or replaces it. Replies with `Schedule`.

@@ -58,7 +58,11 @@ pub(super) fn apply(state: &mut State, command: &ScheduleCommand) -> Result<Cach
     check_formats(state, Formats::V0_3)?;
     let has_effect = match command {
         ScheduleCommand::Change { name, only_sender, date, change } => {
-            return apply_change(state, name, only_sender.as_ref(), *date, change);
+            let reply = apply_change(state, name, only_sender.as_ref(), *date, change)?;
+            if *change != ScheduleChange::Run {
+                state.schedule_owners.remove(name);
+            }
+            return Ok(reply);
         }
         ScheduleCommand::Fire { name, revision, date } => advance_cursor(state, name, *revision, *date)
             .map(|schedule| fire(state, schedule, *date))
@@ -117,7 +121,7 @@ fn apply_change(
     Ok(CachedReply::Schedule { name: name.clone(), created: old.is_none() })
 }
 
-fn has_room(state: &State, definition: &Definition) -> bool {
+pub(super) fn has_room(state: &State, definition: &Definition) -> bool {
     let owner = state.limit_owner(definition.message.sender.as_str());
     state.schedules.len() < MAX_SCHEDULES || state.schedules_by_sender().has_room(MAX_SCHEDULES, owner, 1)
 }

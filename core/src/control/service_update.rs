@@ -7,10 +7,11 @@ use hub_types::service_settings::{ServiceSettings, Setting, SettingsPatch};
 use serde::{Deserialize, Serialize};
 
 use super::requests::CachedReply;
-use super::{Formats, Refusal, Registration, State, services};
+use super::{Command, Formats, Refusal, Registration, State, services};
 use crate::error::FieldError;
 use crate::id::{InstanceId, ServiceName};
-use crate::registry::{DeliveryMode, OwnedSettings, check_registration};
+use crate::ownership::{Conflict, Owned, check_label};
+use crate::registry::{DeliveryMode, Instance, OwnedSettings, Service, Weights, check_registration};
 
 /// What an update does to the settings of its owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +22,17 @@ pub enum SettingsChange {
     Replace(ServiceSettings),
     /// Only the named settings change.
     Patch(SettingsPatch),
+}
+
+/// What an update does to its owner's weight of an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WeightChange {
+    /// Nothing. Needs [`Formats::V0_7`].
+    Keep,
+    /// Gives it back. Needs [`Formats::V0_7`].
+    Unset,
+    /// Sets it.
+    Set(u16),
 }
 
 /// Registers or changes a service. Unlike a [`Registration`], it holds only what its author has named.
@@ -35,7 +47,7 @@ pub struct ServiceUpdate {
     /// The defaults that depend on the cluster, or on the settings of the node that was asked.
     pub defaults: ServiceSettings,
     /// See [`Registration::instances`].
-    pub instances: Vec<(InstanceId, Arc<str>, u16)>,
+    pub instances: Vec<(InstanceId, Arc<str>, WeightChange)>,
     /// See [`Registration::label`].
     pub label: Option<Arc<str>>,
     /// See [`Registration::fresh_secret`].
@@ -46,6 +58,8 @@ pub struct ServiceUpdate {
     pub if_revision: Option<u64>,
     /// Whether it is refused for a service that is not registered.
     pub must_exist: bool,
+    /// See [`Update::take_over`](crate::ownership::Update::take_over). Needs [`Formats::V0_7`].
+    pub take_over: bool,
 }
 
 impl ServiceUpdate {
@@ -63,6 +77,7 @@ impl ServiceUpdate {
             is_own_secret: false,
             if_revision: None,
             must_exist: false,
+            take_over: false,
         }
     }
 
@@ -76,9 +91,58 @@ impl ServiceUpdate {
         }
     }
 
-    fn registration(&self, owned: &OwnedSettings) -> Registration {
+    /// The command that makes it in a cluster with this state.
+    #[must_use]
+    pub fn into_command(mut self, state: &State) -> Command {
+        if !state.owns_all_values() {
+            let old = state.services.get(&self.name).map(AsRef::as_ref);
+            let instances = self.weighted_instances(old).into_iter();
+            self.instances =
+                instances.map(|(id, url, weight)| (id, url, WeightChange::Set(weight))).collect();
+            self.take_over = false;
+        }
+        Command::UpdateService(Box::new(self))
+    }
+
+    /// Its instances, with the weights that they have unless an owner has set another.
+    fn weighted_instances(&self, old: Option<&Service>) -> Vec<(InstanceId, Arc<str>, u16)> {
+        let weight = |id, change| match change {
+            WeightChange::Set(weight) => Some(weight),
+            WeightChange::Keep => Some(old?.instances.get(id)?.weight),
+            WeightChange::Unset => None,
+        };
+        let instances = self.instances.iter().map(|(id, url, change)| {
+            (id.clone(), Arc::clone(url), weight(id, *change).unwrap_or(Instance::DEFAULT_WEIGHT))
+        });
+        instances.collect()
+    }
+
+    /// A manifest lists all its instances. A registration names only its own, so the others keep their
+    /// weights for as long as they are registered.
+    fn change_weights(&self, weights: &mut Owned<Weights>, old: Option<&Service>) {
+        let registered =
+            weights.by_owner.get(&SettingOwner::Registration).into_iter().flat_map(|own| own.keys());
+        let is_gone = |id: &&InstanceId| !old.is_some_and(|old| old.instances.contains_key(*id));
+        let gone: Vec<_> = registered.filter(is_gone).cloned().collect();
+        weights.patch(SettingOwner::Registration, &Weights::new(), gone);
+
+        let (mut set, mut unset) = (Weights::new(), Vec::new());
+        for (id, _, change) in &self.instances {
+            match change {
+                WeightChange::Keep => {}
+                WeightChange::Unset => unset.push(id.clone()),
+                WeightChange::Set(weight) => _ = set.insert(id.clone(), *weight),
+            }
+        }
+        match (self.owner, &self.change) {
+            (SettingOwner::Manifest, SettingsChange::Replace(_)) => weights.replace(self.owner, set, &[]),
+            _ => weights.patch(self.owner, &set, unset),
+        }
+    }
+
+    fn registration(&self, owned: &OwnedSettings, old: Option<&Service>) -> Registration {
         let registration = Registration {
-            instances: self.instances.clone(),
+            instances: self.weighted_instances(old),
             label: self.label.clone(),
             is_own_secret: self.is_own_secret,
             if_revision: self.if_revision,
@@ -104,13 +168,38 @@ impl State {
         self.formats >= Formats::V0_6
     }
 
+    /// Whether weights, subscriptions, schedules and access rules have owners, too.
+    #[must_use]
+    pub fn owns_all_values(&self) -> bool {
+        self.formats >= Formats::V0_7
+    }
+
+    /// Checks that an update leaves the service of another manifest alone.
+    ///
+    /// # Errors
+    /// It does not, and is not told to take the service over.
+    pub fn check_service_label(&self, update: &ServiceUpdate) -> Result<(), Conflict> {
+        if update.take_over {
+            return Ok(());
+        }
+        check_label(update.owner, update.label.as_ref(), self.service_label(&update.name))
+    }
+
+    /// Also while the service has removed itself.
+    fn service_label(&self, name: &ServiceName) -> Option<&Arc<str>> {
+        match self.services.get(name) {
+            Some(service) => service.label.as_ref(),
+            None => self.decisions.get(name)?.label.as_ref(),
+        }
+    }
+
     /// Merges an update with what others have set.
     ///
     /// # Errors
     /// Every field that is invalid afterwards.
     pub fn resolve_update(&self, update: &ServiceUpdate) -> Result<ResolvedUpdate, Vec<FieldError>> {
         // The name of a topic is refused when the registration is applied.
-        let old = self.services.get(&update.name).filter(|old| !old.is_topic());
+        let old = self.services.get(&update.name).map(AsRef::as_ref).filter(|old| !old.is_topic());
         let mut owned = match old {
             Some(old) => match &old.owners {
                 Some(owned) => OwnedSettings::clone(owned),
@@ -122,32 +211,41 @@ impl State {
             }
         };
 
+        let keeps_label = self.owns_all_values() && !owned.settings.may_relabel(update.owner);
+        let old_weights = owned.weights.clone();
+        if self.owns_all_values() {
+            update.change_weights(&mut owned.weights, old);
+        }
+
         match &update.change {
             SettingsChange::Keep => {}
             SettingsChange::Replace(given) => {
                 owned.replace(update.owner, given.clone(), !update.instances.is_empty());
             }
-            SettingsChange::Patch(patch) => owned.patch(update.owner, patch),
+            SettingsChange::Patch(SettingsPatch { set, unset }) => {
+                owned.settings.patch(update.owner, set, unset.iter().copied());
+            }
         }
         let unchanged = old.filter(|_| update.change == SettingsChange::Keep);
         if unchanged.is_none() {
             owned.defaults = update.defaults.clone();
         }
 
-        let registration = update.registration(&owned);
+        let mut registration = update.registration(&owned, old);
+        registration.label.take_if(|_| keeps_label);
         self.check_resolved(&registration, &owned, update.owner)?;
         if let Some(error) = floor_above_ceiling(&registration, &owned, update) {
             return Err(vec![name_other_owner(error, &owned, update.owner)]);
         }
-        if owned.overridden(update.owner).next().is_some() {
+        if owned.settings.overridden(update.owner).next().is_some() {
             // These values apply as soon as the others are unset. The instances fit the mode that applies
             // now.
-            let alone = owned.up_to(update.owner);
-            let registration = Registration { instances: Vec::new(), ..update.registration(&alone) };
+            let alone = OwnedSettings { settings: owned.settings.up_to(update.owner), ..owned.clone() };
+            let registration = Registration { instances: Vec::new(), ..update.registration(&alone, old) };
             self.check_resolved(&registration, &alone, update.owner)?;
         }
 
-        let owners = match unchanged {
+        let owners = match unchanged.filter(|_| owned.weights == old_weights) {
             Some(old) => old.owners.clone(),
             None => self.records_owners().then(|| Arc::new(owned)),
         };
@@ -180,9 +278,8 @@ fn floor_above_ceiling(
     let ceiling = registration.delivery.max_concurrency;
     registration.delivery.min_concurrency.filter(|floor| *floor > ceiling)?;
 
-    let owner_of = |wanted| owned.owners().find(|(setting, _)| *setting == wanted).map(|(_, owner)| owner);
-    let is_authors = owner_of(Setting::MinConcurrency) == Some(author)
-        && owner_of(Setting::MaxConcurrency) <= Some(author);
+    let is_authors = owned.settings.owner_of(&Setting::MinConcurrency) == Some(author)
+        && owned.settings.owner_of(&Setting::MaxConcurrency) <= Some(author);
     let detail = format!("must not be above `max_concurrency`, which is {ceiling}");
     is_authors.then(|| FieldError::invalid("/delivery/min_concurrency", detail))
 }
@@ -203,7 +300,7 @@ fn name_other_owner(mut error: FieldError, owned: &OwnedSettings, author: Settin
     };
 
     if let Some((setting, owner)) =
-        owned.owners().find(|(setting, owner)| *owner != author && is_cause(*setting))
+        owned.settings.owners().find(|(setting, owner)| *owner != author && is_cause(*setting))
     {
         error.detail = format!("{} ({} has set `{setting}`)", error.detail, owner.with_article());
     }
@@ -215,6 +312,9 @@ pub(super) fn apply(state: &mut State, index: u64, update: &ServiceUpdate) -> Re
     services::check_formats(state, Formats::V0_6)?;
     if update.must_exist {
         services::find(state, &update.name)?;
+    }
+    if state.owns_all_values() {
+        state.check_service_label(update)?;
     }
 
     let ResolvedUpdate { registration, owners } =

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::requests::CachedReply;
 use super::{
     ExpiredInstance, Formats, HealthChange, Refusal, Registration, ResolvedUpdate, State, backfills,
-    breakers, decisions, pauses, recovery, topics,
+    breakers, decisions, pauses, recovery, subscriptions, topics,
 };
 use crate::error::FieldError;
 use crate::id::{InstanceId, ServiceName};
@@ -134,7 +134,8 @@ pub(super) fn register(
     decisions::reapply(state, &mut service);
     let secret = (!registration.is_own_secret).then(|| registration.fresh_secret.clone());
     state.services.insert(name.clone(), Arc::new(service));
-    super::topics::record_name_taken(state, registration);
+    topics::record_name_taken(state, registration);
+    subscriptions::resume(state, name);
     recovery::recover(state, name);
     Ok(service_reply(name.clone(), true, secret))
 }
@@ -207,11 +208,26 @@ fn updated_service(
     if service.instances.len() > MAX_INSTANCES {
         return Err(Refusal::RegistryFull);
     }
+    apply_weights(&mut service, old);
     if service.health_check.kind == CheckKind::None {
         // Without checks, no instance could ever recover.
         reset_health(&mut service, clock);
     }
     Ok(service)
+}
+
+/// Gives each instance the weight of its highest owner, or the default if the last one has given it back.
+fn apply_weights(service: &mut Service, old: &Service) {
+    let applied = |service: &Service| service.owners.as_ref().map(|owned| owned.weights.applied());
+    let mut weights = applied(old).unwrap_or_default();
+    weights.values_mut().for_each(|weight| *weight = Instance::DEFAULT_WEIGHT);
+    weights.extend(applied(service).unwrap_or_default());
+
+    for (id, weight) in weights {
+        if let Some(instance) = service.instances.get_mut(&id) {
+            instance.weight = weight;
+        }
+    }
 }
 
 /// A new instance, or one that moved, starts as passing, even if it has checks: a wrong guess costs a retry,

@@ -10,15 +10,16 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::{DatabaseState, Formats, Member, RestoreHold, ServiceRecoveries};
-use crate::access::{AccessRules, Revocations};
+use crate::access::{AccessRules, Revocations, RuleValues};
 use crate::breaker::{Config, Record};
 use crate::id::{InstanceId, MessageId, NodeId, SagaId, ScheduleName, ServiceName};
 use crate::job::Jobs;
+use crate::ownership::Labelled;
 use crate::registry::{OwnedSettings, Pause, Service};
 use crate::saga::Sagas;
-use crate::schedule::{Firing, Schedule};
+use crate::schedule::{Firing, Schedule, ScheduleValues};
 use crate::time::Timestamp;
-use crate::topic::{Backfill, Subscription};
+use crate::topic::{Backfill, Subscription, SubscriptionValues};
 use crate::transaction::{TransactionId, Transactions};
 
 /// Members, services, breakers, transactions, sagas, schedules and jobs at one log index.
@@ -39,6 +40,10 @@ pub struct State {
     /// The subscriptions of each topic that has any, by subscriber.
     #[serde(default)]
     pub subscriptions: OrdMap<ServiceName, OrdMap<ServiceName, Arc<Subscription>>>,
+    /// Who has set what of the subscriptions of each service, registered or not, by topic. Recorded from
+    /// [`Formats::V0_7`] on, as are the owners of rules and schedules.
+    #[serde(default)]
+    pub subscription_owners: OrdMap<ServiceName, OrdMap<ServiceName, Arc<Labelled<SubscriptionValues>>>>,
     /// The backfills of each topic that has any, by subscriber.
     #[serde(default)]
     pub backfills: OrdMap<ServiceName, OrdMap<ServiceName, Backfill>>,
@@ -56,6 +61,9 @@ pub struct State {
     /// Who may send to whom, and who may subscribe.
     #[serde(default)]
     pub access: AccessRules,
+    /// Who has set what of these rules.
+    #[serde(default)]
+    pub rule_owners: OrdMap<ServiceName, Arc<Labelled<RuleValues>>>,
     /// The tokens that are no longer accepted.
     #[serde(default)]
     pub revocations: Revocations,
@@ -81,8 +89,11 @@ pub struct State {
     /// The schedules.
     #[serde(default)]
     pub schedules: OrdMap<ScheduleName, Arc<Schedule>>,
-    /// The schedules that an operator has disabled, with their senders, also if those have deleted them
-    /// since. Recorded from [`Formats::V0_4`] on.
+    /// Who has set what of the schedules, also of those that a lower owner has deleted.
+    #[serde(default)]
+    pub schedule_owners: OrdMap<ScheduleName, Arc<Labelled<ScheduleValues>>>,
+    /// The schedules that an operator or a manifest has disabled, with their senders, also if those have
+    /// deleted them since. Recorded from [`Formats::V0_4`] on.
     #[serde(default)]
     pub disabled_schedules: OrdMap<ScheduleName, ServiceName>,
     /// The runs of schedules that are not sent yet, by the ids of their messages.

@@ -6,8 +6,11 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::requests::CachedReply;
-use super::{Formats, Refusal, Registration, State, TopicCommand, backfills, decisions, services};
+use super::{
+    Formats, Refusal, Registration, State, TopicCommand, backfills, decisions, services, subscriptions,
+};
 use crate::id::ServiceName;
+use crate::ownership::Labelled;
 use crate::registry::{Service, check_subscription};
 use crate::time::Timestamp;
 use crate::topic::{MAX_SUBSCRIBERS, Subscription};
@@ -47,10 +50,14 @@ pub(super) fn apply(state: &mut State, command: &TopicCommand) -> Result<CachedR
             decisions::deregister(state, topic, true)
         }
         TopicCommand::Subscribe { topic, service, subscription } => {
-            subscribe(state, topic, service, subscription).map(|is_new| CachedReply::Changed(is_new.into()))
+            let is_new = subscribe(state, topic, service, subscription)?;
+            subscriptions::store(state, topic, service, Labelled::default());
+            Ok(CachedReply::Changed(is_new.into()))
         }
         TopicCommand::SubscribeSince { topic, service, subscription, request } => {
-            backfills::begin(state, topic, service, subscription, request)
+            let reply = backfills::begin(state, topic, service, subscription, request)?;
+            subscriptions::store(state, topic, service, Labelled::default());
+            Ok(reply)
         }
         TopicCommand::EndBackfillPhase { topic, service, job, phase } => {
             backfills::end_phase(state, topic, service, *job, *phase);
@@ -58,6 +65,7 @@ pub(super) fn apply(state: &mut State, command: &TopicCommand) -> Result<CachedR
         }
         TopicCommand::Unsubscribe { topic, service } => {
             state.topic(topic).ok_or(Refusal::NoTopic)?;
+            subscriptions::store(state, topic, service, Labelled::default());
             unsubscribe(state, topic, service).then_some(CachedReply::Done).ok_or(Refusal::NoSubscription)
         }
     }
@@ -91,7 +99,7 @@ pub(super) fn subscribe(
 }
 
 /// Returns whether the subscription existed. The table holds no empty entry.
-fn unsubscribe(state: &mut State, topic: &ServiceName, service: &ServiceName) -> bool {
+pub(super) fn unsubscribe(state: &mut State, topic: &ServiceName, service: &ServiceName) -> bool {
     let Some(subscribers) = state.subscriptions.get_mut(topic) else { return false };
     let existed = subscribers.remove(service).is_some();
     if subscribers.is_empty() {
@@ -156,6 +164,17 @@ fn remember(
 
     topics.insert(topic.clone(), deleted_at);
     oldest
+}
+
+/// Checks the two names of a subscription.
+pub(super) fn require_topic_and_service(
+    state: &State,
+    topic: &ServiceName,
+    service: &ServiceName,
+) -> Result<(), Refusal> {
+    state.topic(topic).ok_or(Refusal::NoTopic)?;
+    services::find(state, service)?;
+    require_no_topic(state, service)
 }
 
 /// Refuses a topic where only a service will do.

@@ -5,7 +5,7 @@ use imbl::ordmap::DiffItem;
 use super::{breaker, breaker_step, ensure, transactions, transactions_step};
 use crate::control::{Machine, OperatorDecisions, State};
 use crate::registry::{CheckKind, Health, MAX_INSTANCES, MAX_SERVICES, Service, TargetUrl};
-use crate::topic::{BackfillPhase, MAX_SUBSCRIBERS};
+use crate::topic::{BackfillPhase, MAX_SUBSCRIBERS, Subscription};
 
 /// Checks the whole state and the request table. Goes through everything.
 pub fn control(machine: &Machine) -> Result<(), String> {
@@ -42,6 +42,7 @@ pub fn control(machine: &Machine) -> Result<(), String> {
             ensure(is_service, || format!("{name} subscribes to {topic}, but is not a service"))?;
         }
     }
+    owners(state)?;
     for (topic, subscribers) in &state.backfills {
         for (name, backfill) in subscribers {
             let is_needed =
@@ -58,6 +59,30 @@ pub fn control(machine: &Machine) -> Result<(), String> {
             .map_err(|problem| format!("{name}: {problem}"))?;
     }
     transactions(&state.transactions, |id| state.has_issued(id), state.clock)
+}
+
+/// What applies is what the owners have set.
+fn owners(state: &State) -> Result<(), String> {
+    for (service, topics) in &state.subscription_owners {
+        for (topic, owned) in topics {
+            let applied = Subscription::new(owned.values.applied(), owned.label.clone());
+            let agrees = state.subscription(topic, service).is_none_or(|stored| **stored == applied);
+            ensure(state.topic(topic).is_some() && agrees, || {
+                format!("{topic}/{service} differs from its owners")
+            })?;
+        }
+    }
+    for (name, owned) in &state.schedule_owners {
+        let applied = owned.values.applied().into_definition(owned.label.clone());
+        let stored = state.schedules.get(name).map(|schedule| &*schedule.definition);
+        ensure(stored == applied.as_ref(), || format!("the schedule {name} differs from its owners"))?;
+    }
+    for (name, owned) in &state.rule_owners {
+        let applied = owned.values.applied().into_rule(owned.label.as_deref().map(str::to_owned));
+        let agrees = state.access.0.get(name).is_some_and(|stored| **stored == applied);
+        ensure(agrees, || format!("the rule of {name} differs from its owners"))?;
+    }
+    Ok(())
 }
 
 fn decisions(service: Option<&Service>, decisions: &OperatorDecisions) -> Result<(), String> {

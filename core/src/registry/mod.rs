@@ -13,7 +13,7 @@ pub use address::{AddressPolicy, BlockedAddress};
 pub use assignment::{checker_of, checkers_of};
 pub use effective::default_settings;
 pub use health::{CheckKind, Health, HealthCheck, HealthTracker};
-pub use owners::{OwnedSettings, needs_push};
+pub use owners::{OwnedSettings, Weights, needs_push};
 pub use service::{
     BodyFormat, DeliveryMode, DeliverySettings, Instance, KeyFormat, KeyOrdering, Pause, PauseCause, Secret,
     Service,

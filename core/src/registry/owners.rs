@@ -1,23 +1,51 @@
-//! Who has set which setting of a service, and whose value applies.
-//!
-//! Each owner changes only its own values. An operator's value overrides a manifest's, and that a
-//! registration's. An overridden value is kept, and applies again when the other is unset.
+//! The [owners](crate::ownership) of a service's settings, and of the weights of its instances.
 
 use std::collections::BTreeMap;
 
-use hub_types::enums::{DeliveryMode, HealthCheckKind, SettingOwner};
-use hub_types::service_settings::{HealthCheckInput, ServiceSettings, Setting, SettingsPatch};
+use hub_types::enums::{DeliveryMode, HealthCheckKind};
+use hub_types::service_settings::{HealthCheckInput, ServiceSettings, Setting};
 use serde::{Deserialize, Serialize};
 
 use super::{Service, default_settings};
+use crate::id::InstanceId;
+use crate::ownership::{Fields, Owned, Owner};
 
-/// The settings of a service, by who has set them.
+/// The weights that one owner has given to instances.
+pub type Weights = BTreeMap<InstanceId, u16>;
+
+impl Fields for ServiceSettings {
+    type Field = Setting;
+
+    fn named(&self) -> impl Iterator<Item = Setting> {
+        Self::named(self)
+    }
+
+    fn copy(&mut self, setting: &Setting, source: &Self) {
+        Self::copy(self, *setting, source);
+    }
+
+    fn has(&self, setting: &Setting) -> bool {
+        Self::has(self, *setting)
+    }
+
+    /// Whoever overrides the mode with `pull` could not remove the settings that only `push` allows.
+    fn suspended_by(owned: &Owned<Self>, setting: &Setting, owner: Option<Owner>) -> Option<Owner> {
+        if !needs_push(*setting) {
+            return None;
+        }
+        let (by, settings) = owned.source(&Setting::Mode)?;
+        by.filter(|_| by > owner && is_pull(settings))
+    }
+}
+
+/// The settings of a service and the weights of its instances, by who has set them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnedSettings {
-    /// What each owner has set. No entry is empty. Boxed, because a map reserves room for eleven.
-    pub by_owner: BTreeMap<SettingOwner, Box<ServiceSettings>>,
-    /// What was set before the cluster recorded owners. Every owner may change and reset it.
-    pub unowned: ServiceSettings,
+    /// The settings.
+    pub settings: Owned<ServiceSettings>,
+    /// The weights, also of instances that have left. Recorded from version 0.7 on: an older weight is only
+    /// in its instance.
+    pub weights: Owned<Weights>,
     /// The defaults that depend on the cluster, as they were at the last change of a setting.
     pub defaults: ServiceSettings,
 }
@@ -31,61 +59,33 @@ impl OwnedSettings {
 
         let mut unowned = values.clone();
         unowned.unset(values.named().filter(|setting| values.agrees_on(*setting, &default_values)));
-        Self { by_owner: BTreeMap::new(), unowned, defaults }
+        Self { settings: Owned::unowned(unowned), weights: Owned::default(), defaults }
     }
 
-    /// Replaces all that `owner` has set, and resets what has no owner. `has_instances` says whether the
-    /// owner gives addresses, too.
-    pub fn replace(&mut self, owner: SettingOwner, mut given: ServiceSettings, has_instances: bool) {
-        let previous = self.by_owner.remove(&owner).unwrap_or_default();
-        let unowned = std::mem::take(&mut self.unowned);
-
-        if owner == SettingOwner::Registration {
+    /// Replaces all settings of `owner`. `has_instances` says whether the owner gives addresses, too.
+    pub fn replace(&mut self, owner: Owner, mut given: ServiceSettings, has_instances: bool) {
+        let mut kept = Vec::new();
+        if owner == Owner::Registration {
             imply_http_check(&mut given);
 
             // Their defaults would skip or strand the messages that wait, so leaving them out resets nothing.
-            let kept = [Setting::Ordering].into_iter().chain((!has_instances).then_some(Setting::Mode));
-            for setting in kept {
-                if !given.has(setting) {
-                    given.copy(setting, &previous);
-                    self.unowned.copy(setting, &unowned);
-                }
-            }
-        } else if has_instances && self.by_owner.range(..owner).any(|(_, settings)| is_pull(settings)) {
+            kept.push(Setting::Ordering);
+            kept.extend((!has_instances).then_some(Setting::Mode));
+        } else if has_instances && self.settings.by_owner.range(..owner).any(|(_, lower)| is_pull(lower)) {
             // Whoever gives addresses wants them called.
             given.delivery.mode.get_or_insert(DeliveryMode::Push);
         }
 
-        self.store(owner, given);
+        self.settings.replace(owner, given, &kept);
     }
 
-    /// Changes some of what `owner` has set.
-    pub fn patch(&mut self, owner: SettingOwner, patch: &SettingsPatch) {
-        self.unowned.unset(patch.set.named().chain(patch.unset.iter().copied()));
-
-        let mut own = self.by_owner.remove(&owner).unwrap_or_default();
-        patch.apply_to(&mut own);
-        self.store(owner, *own);
-    }
-
-    fn store(&mut self, owner: SettingOwner, settings: ServiceSettings) {
-        if settings != ServiceSettings::default() {
-            self.by_owner.insert(owner, Box::new(settings));
-        }
-    }
-
-    /// The values that apply, without the defaults.
+    /// The settings that apply, without the defaults.
     #[must_use]
     pub fn applied(&self) -> ServiceSettings {
-        let mut applied = ServiceSettings::default();
-        for &setting in Setting::ALL {
-            if let Some((_, source)) = self.source(setting) {
-                applied.copy(setting, source);
-            }
-        }
+        let mut applied = self.settings.applied();
 
         // A manifest that only tunes the check must not override the kind that the service has registered.
-        if self.by_owner.get(&SettingOwner::Manifest).is_some_and(|manifest| names_check(manifest))
+        if self.settings.by_owner.get(&Owner::Manifest).is_some_and(|manifest| names_check(manifest))
             && !is_pull(&applied)
         {
             imply_http_check(&mut applied);
@@ -93,45 +93,15 @@ impl OwnedSettings {
         applied
     }
 
-    /// Each setting that has an owner, with the owner whose value applies.
-    pub fn owners(&self) -> impl Iterator<Item = (Setting, SettingOwner)> {
-        Setting::ALL.iter().filter_map(|&setting| Some((setting, self.source(setting)?.0?)))
-    }
-
-    /// The values of `owner` that do not apply, each with the owner who overrides it.
-    pub fn overridden(&self, owner: SettingOwner) -> impl Iterator<Item = (Setting, SettingOwner)> {
-        let own = self.by_owner.get(&owner).into_iter().flat_map(|settings| settings.named());
-        own.filter_map(move |setting| {
-            let by = self.source(setting).or_else(|| self.source(Setting::Mode))?.0?;
-            (by != owner).then_some((setting, by))
-        })
-    }
-
-    /// The settings as they would be if nobody overrode `owner`.
+    /// What `owner` cannot take along when it removes the service: the values of the higher owners.
     #[must_use]
-    pub fn up_to(&self, owner: SettingOwner) -> Self {
-        let mut settings = self.clone();
-        settings.by_owner.retain(|other, _| *other <= owner);
-        settings
-    }
-
-    /// What a service cannot take along when it removes itself: the values of a manifest and of an operator.
-    #[must_use]
-    pub fn set_by_others(&self) -> Option<Self> {
-        let mut by_owner = self.by_owner.clone();
-        by_owner.remove(&SettingOwner::Registration);
-        (!by_owner.is_empty()).then(|| Self { by_owner, ..Self::default() })
-    }
-
-    /// Whose value of the setting applies, and their values. `None` if the default applies.
-    fn source(&self, setting: Setting) -> Option<(Option<SettingOwner>, &ServiceSettings)> {
-        let owned = self.by_owner.iter().rev().map(|(owner, settings)| (Some(*owner), &**settings));
-        let (owner, settings) = owned.chain([(None, &self.unowned)]).find(|(_, one)| one.has(setting))?;
-
-        // Whoever overrides the mode with `pull` could not remove the settings that only `push` allows.
-        let is_suspended = needs_push(setting)
-            && self.source(Setting::Mode).is_some_and(|(by, settings)| by > owner && is_pull(settings));
-        (!is_suspended).then_some((owner, settings))
+    pub fn above(&self, owner: Owner) -> Option<Self> {
+        let rest = Self {
+            settings: self.settings.above(owner),
+            weights: self.weights.above(owner),
+            ..Self::default()
+        };
+        (rest != Self::default()).then_some(rest)
     }
 }
 

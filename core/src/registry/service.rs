@@ -378,6 +378,9 @@ pub struct Instance {
 }
 
 impl Instance {
+    /// The weight of an instance to which nobody has given one.
+    pub const DEFAULT_WEIGHT: u16 = 100;
+
     /// Whether it may take deliveries, as far as is known.
     #[must_use]
     pub const fn is_available(&self) -> bool {

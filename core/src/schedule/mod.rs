@@ -8,12 +8,14 @@
 
 mod record;
 mod timetable;
+mod values;
 
 pub use record::{
     CatchUp, Definition, Firing, MAX_MESSAGE_BYTES, MAX_SCHEDULES, Overlap, Refused, Run, Schedule, Skip,
     SkipReason,
 };
 pub use timetable::{Due, MAX_INTERVAL_S, MISFIRE_THRESHOLD, Timetable, Timing};
+pub use values::{ScheduleField, ScheduleValues, ScheduledMessage};
 
 /// With the name of a schedule, the default correlation id of its runs.
 pub(crate) const CORRELATION_PREFIX: &str = "schedule:";

@@ -4,9 +4,12 @@
 mod backfill;
 mod copies;
 mod subscription;
+mod values;
 
 pub use backfill::{Backfill, BackfillPhase, BackfillRequest};
 pub use copies::{
     Publication, add_subscriber, copies_of, copy_id, has_copy_for, is_publication, misdirection,
 };
+pub use hub_types::topic::SubscriptionValues;
 pub use subscription::{MAX_SUBSCRIBERS, MetadataValues, Subscription};
+pub use values::SubscriptionField;

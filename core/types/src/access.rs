@@ -1,5 +1,6 @@
 //! The requests and responses about access rules, and the request that revokes tokens.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize};
@@ -33,6 +34,38 @@ pub struct AccessRule {
     /// Names the manifest that manages it. If left out, an existing rule keeps its label.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
+}
+
+/// Some fields of an access rule. In a patch, `null` gives a field back.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(as = AccessRulePatch, example = json!({"senders": [{"service": "shop"}]})))]
+pub struct RuleValues {
+    /// A message must match one of these.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub senders: Option<Vec<AllowedSender>>,
+    /// Patterns of the services that may subscribe to the topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subscribers: Option<Vec<String>>,
+    /// What happens to the others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mode: Option<AccessMode>,
+}
+
+impl RuleValues {
+    /// The rule with these values, and the defaults for the others.
+    #[must_use]
+    pub fn into_rule(self, label: Option<String>) -> AccessRule {
+        let Self { senders, subscribers, mode } = self;
+        AccessRule { senders, subscribers, mode: mode.unwrap_or_default(), label }
+    }
+}
+
+impl From<AccessRule> for RuleValues {
+    fn from(rule: AccessRule) -> Self {
+        Self { senders: rule.senders, subscribers: rule.subscribers, mode: Some(rule.mode) }
+    }
 }
 
 /// Senders, and what they may send.
@@ -82,7 +115,7 @@ impl AccessMode {
     }
 }
 
-/// A rule in a list.
+/// A rule, and who has set it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AccessRuleItem {
@@ -91,6 +124,17 @@ pub struct AccessRuleItem {
     pub name: ServiceName,
     /// Its rule.
     pub rule: AccessRule,
+    /// Who has set each field: `manifest` or `operator`. Absent until the upgrade to 0.7 is finished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owners: Option<BTreeMap<String, String>>,
+    /// By owner: the values that another owner overrides.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Object, required = false))]
+    pub overridden: BTreeMap<String, RuleValues>,
+    /// One sentence for each part of a patch that has no effect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub warnings: Vec<String>,
 }
 
 /// Something that a rule does not allow.

@@ -160,8 +160,8 @@ enums! {
     /// Why deliveries to a service are paused.
     PauseReason { Asked = "asked", Gone = "gone" }
 
-    /// Who has set a setting of a service. The value of a later one in this list overrides that of an
-    /// earlier.
+    /// Who has set a setting, a weight, or a field of a subscription, a schedule or an access rule. The value
+    /// of a later one in this list overrides that of an earlier.
     SettingOwner { Registration = "registration", Manifest = "manifest", Operator = "operator" }
 
     /// A group of nodes that replicate the same data.

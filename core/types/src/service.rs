@@ -52,7 +52,7 @@ pub struct InstanceInput {
         schema(example = "http://10.0.0.5:9000", min_length = 1, max_length = 2048)
     )]
     pub url: String,
-    /// Share of the deliveries; default 100.
+    /// Share of the deliveries; 100 unless another owner has set it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 1000))]
     pub weight: Option<u16>,

@@ -82,6 +82,10 @@ pub struct InstanceView {
     pub url: String,
     /// Share of the deliveries.
     pub weight: u16,
+    /// The weight that each owner has given it. That of the highest owner applies.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub weights: BTreeMap<String, u16>,
     /// The result of the checks.
     #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::HealthView))]
     pub health: String,

@@ -53,9 +53,24 @@ pub struct SubscribeInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
     pub rate_per_second: Option<u32>,
-    /// With `since`: only count the publications, and change nothing.
+    /// Change nothing, and show the subscription as it would be. With `since`, count the publications, too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dry_run: Option<bool>,
+}
+
+/// What one owner has set of a subscription.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SubscriptionValues {
+    /// Whether this owner wants the subscription. Without that, its filters apply only while another does.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub subscribed: bool,
+    /// See [`SubscriptionInput::message_types`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message_types: Option<Vec<String>>,
+    /// See [`SubscriptionInput::metadata`]. Each name has an owner of its own.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub metadata: BTreeMap<String, Vec<String>>,
 }
 
 /// The job that gives a subscriber earlier publications.
@@ -113,6 +128,18 @@ pub struct SubscriptionView {
     /// Names the manifest that manages it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
+    /// Who has set `subscribed`, `message_types` and each `metadata.NAME`: `registration`, `manifest` or
+    /// `operator`. Absent until the upgrade to 0.7 is finished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owners: Option<BTreeMap<String, String>>,
+    /// By owner: the values that another owner overrides.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Object, required = false))]
+    pub overridden: BTreeMap<String, SubscriptionValues>,
+    /// One sentence for each part of a change that another owner overrides.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub warnings: Vec<String>,
     /// True if the topic's access rule does not allow the subscriber, which then gets no copies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[cfg_attr(feature = "openapi", schema(required = false))]

@@ -21,7 +21,9 @@ class Ledger:
 
         env = {"MESSAGE_HUB_URL": f"http://{NAME}:8200", "MESSAGE_HUB_TOKEN": hub.token("ledger")}
         script = Path(__file__).with_suffix(".sh").read_text()
-        hub.namespace.start_pod("ledger", 65532, env, {"image": hub.image, "command": ["sh", "-c", script]})
+        # Clients are upgraded after the nodes, so it has the version that these run now.
+        image = hub.shell(f"kubectl get pod {NAME}-0 -o jsonpath='{{.spec.containers[0].image}}'").strip()
+        hub.namespace.start_pod("ledger", 65532, env, {"image": image, "command": ["sh", "-c", script]})
 
     def entries(self, event: str) -> set[str]:
         lines = (line.partition(" ") for line in self.shell("kubectl logs ledger").splitlines())

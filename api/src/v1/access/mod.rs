@@ -18,8 +18,13 @@ use crate::problem::Problem;
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new()
         .routes(routes!(read::list))
-        .routes(routes!(read::get, manage::put, manage::delete))
-        .routes(routes!(read::get_for_topic, manage::put_for_topic, manage::delete_for_topic))
+        .routes(routes!(read::get, manage::put, manage::patch, manage::delete))
+        .routes(routes!(
+            read::get_for_topic,
+            manage::put_for_topic,
+            manage::patch_for_topic,
+            manage::delete_for_topic
+        ))
 }
 
 fn no_rule(name: &ServiceName) -> Problem {

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use hub_core::access::{AccessRule, Scope};
+use hub_core::access::{AccessRule, RuleValues, Scope};
+use hub_core::control;
 use hub_core::id::ServiceName;
+use hub_core::ownership::Owned;
 use hub_types::access::AccessRuleItem;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -17,6 +19,7 @@ use crate::hub::Hub;
 use crate::parameters::ConsistencyParam;
 use crate::problem::Problem;
 use crate::v1::control::read;
+use crate::v1::owners;
 use crate::v1::page::Pager;
 
 const READERS: [Scope; 2] = [Scope::ServicesRead, Scope::ClusterAdmin];
@@ -57,13 +60,23 @@ pub(super) async fn list(
     let pager = Pager::<ServiceName>::from_params(&mut params);
     params.finish()?;
 
-    let control = read(&hub, consistency).await?;
-    let rules = control.state.access.0.range(pager.range()).filter(|(name, _)| reach.includes(name));
-    let (items, next_cursor) = pager
-        .take(rules.map(|(name, rule)| {
-            (name, AccessRuleItem { name: name.clone(), rule: AccessRule::clone(rule) })
-        }));
-    Ok(control.respond(&hub, Json(AccessRulePage { items, next_cursor })))
+    let control_read = read(&hub, consistency).await?;
+    let state = &control_read.state;
+    let rules = state.access.0.range(pager.range()).filter(|(name, _)| reach.includes(name));
+    let (items, next_cursor) = pager.take(rules.map(|(name, rule)| {
+        (name, rule_item(state, name.clone(), AccessRule::clone(rule), &state.rule_values(name).values))
+    }));
+    Ok(control_read.respond(&hub, Json(AccessRulePage { items, next_cursor })))
+}
+
+pub(super) fn rule_item(
+    state: &control::State,
+    name: ServiceName,
+    rule: AccessRule,
+    values: &Owned<RuleValues>,
+) -> AccessRuleItem {
+    let (owners, overridden) = (owners::owner_names(state, values), owners::overridden(values));
+    AccessRuleItem { name, rule, owners, overridden, warnings: Vec::new() }
 }
 
 /// Show the access rule of a service

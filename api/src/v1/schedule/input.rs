@@ -1,15 +1,17 @@
-//! The body that sets a schedule: its description for the OpenAPI document, and how it is read.
+//! The bodies that set and patch a schedule: their description for the OpenAPI document, and how they are read.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hub_core::error::FieldError;
-use hub_core::id::ServiceName;
-use hub_core::schedule::{CatchUp, Definition, MAX_INTERVAL_S, Overlap, Timing};
-use serde_json::value::RawValue;
+use hub_core::schedule::{
+    CatchUp, Definition, MAX_INTERVAL_S, Overlap, ScheduleField, ScheduleValues, ScheduledMessage, Timing,
+};
+use serde_json::value::{RawValue, to_raw_value};
 use utoipa::ToSchema;
 
 use super::view::ScheduleMessage;
-use crate::json::{self, Reader};
+use crate::json::{self, Reader, Shape};
 use crate::problem::Problem;
 use crate::v1::admission::Admission;
 
@@ -48,8 +50,8 @@ pub(super) struct ScheduleInput<'a> {
     #[schema(minimum = 1, maximum = 31_536_000)]
     every_seconds: Option<u32>,
     /// What it sends; at most 64 KiB.
-    #[schema(value_type = ScheduleMessage)]
-    message: &'a RawValue,
+    #[schema(value_type = ScheduleMessage, required = true)]
+    message: Option<&'a RawValue>,
     /// `skip` leaves a run out while an earlier one is open; default `allow`.
     #[schema(value_type = Option<crate::enums::OverlapPolicy>)]
     overlap: Option<Overlap>,
@@ -59,60 +61,138 @@ pub(super) struct ScheduleInput<'a> {
     catch_up: Option<CatchUp>,
     /// Whether it fires by itself. If left out, a new schedule is enabled, and an existing one stays as it
     /// is.
-    pub(super) enabled: Option<bool>,
+    enabled: Option<bool>,
     /// Names the manifest that manages it. If left out, an existing schedule keeps its label.
     #[schema(value_type = Option<String>, min_length = 1, max_length = 100)]
-    label: Option<Arc<str>>,
+    pub(super) label: Option<Arc<str>>,
+}
+
+/// Some fields of a schedule. `null` gives a field back. `cron`, `time_zone` and `every_seconds` have one owner
+/// together, and so have the members of `message`.
+#[derive(ToSchema)]
+#[schema(example = json!({"cron": "0 4 * * *"}))]
+#[expect(dead_code, reason = "it only describes the body")]
+pub(super) struct SchedulePatch {
+    /// A cron expression. The time zone stays unless it is named.
+    #[schema(max_length = 512)]
+    cron: Option<String>,
+    /// The IANA time zone of `cron`.
+    time_zone: Option<String>,
+    /// An interval instead of `cron`.
+    #[schema(minimum = 1, maximum = 31_536_000)]
+    every_seconds: Option<u32>,
+    /// The members of the message that change. Each is replaced whole, and `null` removes one.
+    #[schema(value_type = Option<Object>)]
+    message: Option<Box<RawValue>>,
+    /// Whether a run is sent while an earlier one is open.
+    overlap: Option<crate::enums::OverlapPolicy>,
+    /// What happens to runs that are more than 60 seconds late.
+    catch_up: Option<crate::enums::CatchUpPolicy>,
+    /// Whether it fires by itself.
+    enabled: Option<bool>,
 }
 
 impl<'a> ScheduleInput<'a> {
+    /// Reads a whole schedule.
     pub(super) fn parse(body: &'a [u8]) -> Result<Self, Problem> {
         json::read_valid(body, |reader| Self {
-            cron: reader.text("cron").map(|text| text.trim().into()),
-            time_zone: reader.text("time_zone").map(|text| text.trim().into()),
-            every_seconds: reader.number("every_seconds", 1, MAX_INTERVAL_S),
-            message: reader.required("message", Reader::value).unwrap_or(RawValue::NULL),
-            overlap: reader.choice("overlap", &[Overlap::Allow, Overlap::Skip], Overlap::as_str),
-            catch_up: reader.choice("catch_up", &[CatchUp::Last, CatchUp::None], CatchUp::as_str),
-            enabled: reader.typed("enabled", "true or false"),
+            message: reader.required("message", Reader::value),
             label: reader.text("label").map(Arc::from),
+            ..Self::read_timing_and_policies(reader)
         })
     }
 
-    /// Checks the timing, and the message as a send does. Without `default_sender`, the sender defaults to
-    /// the caller.
+    /// Reads a patch, and the fields that it gives back.
+    pub(super) fn parse_patch(body: &'a [u8]) -> Result<(Self, Vec<ScheduleField>), Problem> {
+        json::read_valid(body, |reader| {
+            let nulls = reader.nulls();
+            let input = Self { message: reader.value("message"), ..Self::read_timing_and_policies(reader) };
+
+            let is_null = |name: &str| nulls.iter().any(|null| null == name);
+            let is_unset = |field: &ScheduleField| match field {
+                ScheduleField::Timing => {
+                    !input.has_timing() && ["cron", "time_zone", "every_seconds"].into_iter().any(is_null)
+                }
+                other => is_null(&other.to_string()),
+            };
+            let unset = ScheduleField::ALL.into_iter().filter(is_unset).collect();
+            (input, unset)
+        })
+    }
+
+    fn read_timing_and_policies(reader: &mut Reader<'a, '_, '_>) -> Self {
+        Self {
+            cron: reader.text("cron").map(|text| text.trim().into()),
+            time_zone: reader.text("time_zone").map(|text| text.trim().into()),
+            every_seconds: reader.number("every_seconds", 1, MAX_INTERVAL_S),
+            overlap: reader.choice("overlap", &[Overlap::Allow, Overlap::Skip], Overlap::as_str),
+            catch_up: reader.choice("catch_up", &[CatchUp::Last, CatchUp::None], CatchUp::as_str),
+            enabled: reader.typed("enabled", "true or false"),
+            message: None,
+            label: None,
+        }
+    }
+
+    /// Checks a whole schedule, which replaces `old`. Its sender stays unless it is named.
     pub(super) async fn admit(
         &self,
         admission: &Admission<'_>,
-        default_sender: Option<&ServiceName>,
-    ) -> Result<Definition, Problem> {
-        let mut names_topic = false;
-        let message = admission
-            .admit_template(self.message, &MESSAGE_FIELDS, |input| {
-                names_topic = input.topic.is_some();
-                if let Some(sender) = default_sender {
-                    input.sender_service.get_or_insert_with(|| sender.to_string());
-                }
-            })
-            .await?;
-        let (timing, message) = match (self.timing(), message) {
-            (Ok(timing), Ok(message)) => (timing, message),
+        old: Option<&Definition>,
+    ) -> Result<ScheduleValues, Problem> {
+        let values = self.check(admission, Some(self.timing()), self.message, old).await?;
+
+        // Also what another owner overrides must be valid.
+        let checked = values.clone().into_definition(self.label.clone()).map(|definition| definition.check());
+        checked.transpose().map_err(|error| Problem::fields(vec![error]))?;
+        Ok(values)
+    }
+
+    /// Checks a patch of `old`, from which it completes a timing or a message that it names in part.
+    pub(super) async fn admit_patch(
+        mut self,
+        admission: &Admission<'_>,
+        old: Option<&Definition>,
+    ) -> Result<ScheduleValues, Problem> {
+        if let Some(Timing::Cron { expression, time_zone }) = old.map(|old| &old.timing)
+            && self.has_timing()
+            && self.every_seconds.is_none()
+        {
+            self.cron.get_or_insert_with(|| Arc::clone(expression));
+            self.time_zone.get_or_insert_with(|| Arc::clone(time_zone));
+        }
+
+        let message = self.message.map(|given| patched_message(given, old)).transpose()?;
+        self.check(admission, self.has_timing().then(|| self.timing()), message.as_deref(), old).await
+    }
+
+    /// Checks the message as a send does, and reports its mistakes together with those of the timing.
+    async fn check(
+        &self,
+        admission: &Admission<'_>,
+        timing: Option<Result<Timing, Vec<FieldError>>>,
+        message: Option<&RawValue>,
+        old: Option<&Definition>,
+    ) -> Result<ScheduleValues, Problem> {
+        let message = match message {
+            Some(message) => Some(admit_message(admission, message, old).await?),
+            None => None,
+        };
+
+        match (timing.transpose(), message.transpose()) {
+            (Ok(timing), Ok(message)) => {
+                let Self { overlap, catch_up, enabled, .. } = *self;
+                Ok(ScheduleValues { timing, message, overlap, catch_up, enabled })
+            }
             (timing, message) => {
                 let in_message =
                     message.err().into_iter().flatten().map(|error| error.with_prefix("/message"));
-                return Err(Problem::fields(timing.err().into_iter().flatten().chain(in_message).collect()));
+                Err(Problem::fields(timing.err().into_iter().flatten().chain(in_message).collect()))
             }
-        };
-        let definition = Definition {
-            timing,
-            is_publication: names_topic || admission.hub.view.current().topic(&message.target).is_some(),
-            message,
-            overlap: self.overlap.unwrap_or_default(),
-            catch_up: self.catch_up.unwrap_or_default(),
-            label: self.label.clone(),
-        };
-        definition.check().map_err(|error| Problem::fields(vec![error]))?;
-        Ok(definition)
+        }
+    }
+
+    const fn has_timing(&self) -> bool {
+        self.cron.is_some() || self.time_zone.is_some() || self.every_seconds.is_some()
     }
 
     fn timing(&self) -> Result<Timing, Vec<FieldError>> {
@@ -132,4 +212,47 @@ impl<'a> ScheduleInput<'a> {
         timing.timetable()?;
         Ok(timing)
     }
+}
+
+/// An operator who changes a schedule does not take it from its service.
+async fn admit_message(
+    admission: &Admission<'_>,
+    message: &RawValue,
+    old: Option<&Definition>,
+) -> Result<Result<ScheduledMessage, Vec<FieldError>>, Problem> {
+    let mut names_topic = false;
+    let template = admission
+        .admit_template(message, &MESSAGE_FIELDS, |input| {
+            names_topic = input.topic.is_some();
+            if let Some(old) = old {
+                input.sender_service.get_or_insert_with(|| old.message.sender.to_string());
+            }
+        })
+        .await?;
+
+    Ok(template.map(|template| ScheduledMessage {
+        is_publication: names_topic || admission.hub.view.current().topic(&template.target).is_some(),
+        template,
+    }))
+}
+
+/// The message of `old` with the `given` members in place of its own. A new one has the content `{}`.
+fn patched_message(given: &RawValue, old: Option<&Definition>) -> Result<Box<RawValue>, Problem> {
+    let internal = |error: serde_json::Error| Problem::internal().with_cause(error.to_string());
+    // What is no object is refused later, with its field.
+    let Shape::Object(named) = json::shape_of(given) else { return Ok(given.to_owned()) };
+
+    let current = match old {
+        Some(old) => serde_json::to_string(&ScheduleMessage::new(&old.message, old.is_publication, true)?),
+        None => Ok(r#"{"content": {}}"#.to_owned()),
+    }
+    .map_err(internal)?;
+    let mut members: BTreeMap<&str, &RawValue> = serde_json::from_str(&current).map_err(internal)?;
+
+    const TARGETS: [&str; 2] = ["target_service", "topic"];
+    if named.iter().any(|(name, _)| TARGETS.contains(&&**name)) {
+        members.retain(|name, _| !TARGETS.contains(name));
+    }
+    members.extend(named.iter().map(|(name, value)| (&**name, *value)));
+    to_raw_value(&members).map_err(internal)
 }

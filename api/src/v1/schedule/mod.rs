@@ -18,7 +18,7 @@ use crate::problem::Problem;
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new()
         .routes(routes!(read::list))
-        .routes(routes!(read::get, manage::put, manage::delete))
+        .routes(routes!(read::get, manage::put, manage::patch, manage::delete))
         .routes(routes!(manage::run))
         .routes(routes!(manage::enable))
         .routes(routes!(manage::disable))

@@ -56,7 +56,10 @@ pub(super) async fn list(
     let (schedules, next_cursor) = pager.take(
         all.filter_map(|(name, schedule)| caller.can_see_schedule(schedule).then_some((name, &**schedule))),
     );
-    let items = views(&hub, &caller, &schedules).await?;
+    let state = &control_read.state;
+    let owned: Vec<_> =
+        schedules.into_iter().map(|one| (one, state.schedule_values(&one.name).values)).collect();
+    let items = views(&hub, &caller, state, &owned).await?;
     Ok(control_read.respond(&hub, Json(SchedulePage { items, next_cursor })))
 }
 
@@ -86,6 +89,7 @@ pub(super) async fn get(
         .get(&name)
         .filter(|schedule| caller.can_see_schedule(schedule))
         .ok_or(Refused::Missing)?;
-    let view = views(&hub, &caller, &[schedule]).await?.pop();
+    let owned = [(&**schedule, control_read.state.schedule_values(&name).values)];
+    let view = views(&hub, &caller, &control_read.state, &owned).await?.pop();
     Ok(control_read.respond(&hub, Json(view)))
 }

@@ -1,20 +1,24 @@
 //! Schedules as the API shows them.
 
+use std::collections::BTreeMap;
+
 use hub_core::access::Scope;
 use hub_core::control::State;
 use hub_core::id::MessageId;
-use hub_core::message::{Priority, Status};
+use hub_core::message::{Priority, Status, Template};
+use hub_core::ownership::{Owned, Owner};
 use hub_core::port::Consistency;
-use hub_core::schedule::{Definition, Schedule, Timing};
+use hub_core::schedule::{Definition, Schedule, ScheduleField, ScheduleValues, Timing};
 use hub_core::time::Timestamp;
 use serde::Serialize;
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 use utoipa::ToSchema;
 
 use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::json;
 use crate::problem::Problem;
+use crate::v1::owners;
 
 const NEXT_RUNS: usize = 5;
 
@@ -46,13 +50,21 @@ pub(super) struct ScheduleView<'a> {
     catch_up: &'static str,
     /// Whether it fires by itself.
     enabled: bool,
-    /// True if an operator has disabled it. Its sender can then neither enable nor run it.
+    /// True if an operator or a manifest has disabled it. Its sender can then neither enable nor run it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     disabled_by_operator: bool,
     /// Names the manifest that manages it.
     #[serde(skip_serializing_if = "Option::is_none")]
     label: Option<&'a str>,
+    /// Who has set `timing` (`cron`, `time_zone` and `every_seconds`), `message`, `overlap`, `catch_up` and
+    /// `enabled`: `registration`, `manifest` or `operator`. Absent until the upgrade to 0.7 is finished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    owners: Option<BTreeMap<String, String>>,
+    /// By owner: the values that another owner overrides.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = Object, required = false)]
+    overridden: BTreeMap<String, Box<RawValue>>,
     /// The times of the next five runs, in RFC 3339; empty while it is disabled.
     next_runs: Vec<String>,
     /// The newest run that has a message.
@@ -61,10 +73,29 @@ pub(super) struct ScheduleView<'a> {
     /// The newest run that was left out.
     #[serde(skip_serializing_if = "Option::is_none")]
     last_skip: Option<ScheduleSkipView>,
-    /// Where `cron` may not mean what it does in other programs.
+    /// Where `cron` may not mean what it does in other programs, and what another owner overrides of a change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
-    warnings: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// The values of one owner, as a request has them.
+#[derive(Serialize)]
+struct ValuesView<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cron: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time_zone: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    every_seconds: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<ScheduleMessage<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    overlap: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    catch_up: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    enabled: Option<bool>,
 }
 
 /// The message of a schedule. The fields are those of any message.
@@ -114,6 +145,30 @@ pub(super) struct ScheduleMessage<'a> {
     keep_reply: Option<bool>,
 }
 
+impl<'a> ScheduleMessage<'a> {
+    pub(super) fn new(
+        message: &'a Template,
+        is_publication: bool,
+        shows_contents: bool,
+    ) -> Result<Self, Problem> {
+        let shown = |text: Option<&'a str>| text.filter(|_| shows_contents).map(json::stored).transpose();
+        Ok(Self {
+            sender_service: message.sender.as_str(),
+            target_service: (!is_publication).then(|| message.target.as_str()),
+            topic: is_publication.then(|| message.target.as_str()),
+            message_type: &message.message_type,
+            content: shown(Some(&message.content))?,
+            metadata: shown(message.metadata.as_deref())?,
+            priority: (message.priority != Priority::default()).then(|| message.priority.get()),
+            max_retries: message.max_retries,
+            ordering_key: message.ordering_key.as_deref(),
+            tenant: message.tenant.as_deref(),
+            ttl_seconds: message.ttl_s,
+            keep_reply: message.keep_reply.then_some(true),
+        })
+    }
+}
+
 /// A run of a schedule.
 #[derive(Debug, Serialize, ToSchema)]
 struct ScheduleRunView {
@@ -158,17 +213,17 @@ pub(super) struct SchedulePage<'a> {
     pub(super) next_cursor: Option<String>,
 }
 
-/// Shows schedules, each with the state of its last message.
+/// Shows schedules, each with its owners, and with the state of its last message.
 pub(super) async fn views<'a>(
     hub: &Hub,
     caller: &Caller,
-    schedules: &[&'a Schedule],
+    state: &State,
+    schedules: &[(&'a Schedule, Owned<ScheduleValues>)],
 ) -> Result<Vec<ScheduleView<'a>>, Problem> {
     let now = hub.clock.moment().date;
-    let state = hub.view.current();
     let mut views = schedules
         .iter()
-        .map(|schedule| view(caller, &state, schedule, now))
+        .map(|(schedule, values)| view(caller, state, schedule, values, now))
         .collect::<Result<Vec<_>, _>>()?;
     let runs: Vec<_> = views.iter_mut().filter_map(|view| view.last_run.as_mut()).collect();
     let ids: Vec<_> = runs.iter().map(|run| run.message_id).collect();
@@ -188,16 +243,14 @@ fn view<'a>(
     caller: &Caller,
     state: &State,
     schedule: &'a Schedule,
+    values: &Owned<ScheduleValues>,
     now: Timestamp,
 ) -> Result<ScheduleView<'a>, Problem> {
     let Definition { timing, message, is_publication, overlap, catch_up, label } = &*schedule.definition;
-    let (cron, time_zone, every_seconds) = match timing {
-        Timing::Cron { expression, time_zone } => (Some(&**expression), Some(&**time_zone), None),
-        Timing::Every { seconds } => (None, None, Some(*seconds)),
-    };
-    let is_reader = caller.0.has_scope(Scope::MessagesRead) && caller.0.is_service(&message.sender);
-    let shows_contents = is_reader || caller.0.may_send_as(&message.sender);
-    let shown = |text: Option<&'a str>| text.filter(|_| shows_contents).map(json::stored).transpose();
+    let (cron, time_zone, every_seconds) = timing_fields(timing);
+    let shows_contents = may_see_contents(caller, message);
+    let overridden =
+        owners::overridden(values).into_iter().map(|(owner, own)| Ok((owner, values_view(caller, &own)?)));
     // Only a newer node may know the zone.
     let timetable = timing.timetable().ok().filter(|_| schedule.enabled);
     let next_runs = timetable.iter().flat_map(|timetable| timetable.runs_after(now.max(schedule.cursor)));
@@ -206,27 +259,16 @@ fn view<'a>(
         cron,
         time_zone,
         every_seconds,
-        message: ScheduleMessage {
-            sender_service: message.sender.as_str(),
-            target_service: (!is_publication).then(|| message.target.as_str()),
-            topic: is_publication.then(|| message.target.as_str()),
-            message_type: &message.message_type,
-            content: shown(Some(&message.content))?,
-            metadata: shown(message.metadata.as_deref())?,
-            priority: (message.priority != Priority::default()).then(|| message.priority.get()),
-            max_retries: message.max_retries,
-            ordering_key: message.ordering_key.as_deref(),
-            tenant: message.tenant.as_deref(),
-            ttl_seconds: message.ttl_s,
-            keep_reply: message.keep_reply.then_some(true),
-        },
+        message: ScheduleMessage::new(message, *is_publication, shows_contents)?,
         contents_hidden: !shows_contents,
         overlap: overlap.as_str(),
         catch_up: catch_up.as_str(),
         enabled: schedule.enabled,
         disabled_by_operator: !schedule.enabled
-            && state.is_disabled_by_operator(&schedule.name, &message.sender),
+            && values.owner_of(&ScheduleField::Enabled) > Some(Owner::Registration),
         label: label.as_deref(),
+        owners: owners::owner_names(state, values),
+        overridden: overridden.collect::<Result<_, Problem>>()?,
         next_runs: next_runs.take(NEXT_RUNS).map(|date| timing.format(date)).collect(),
         last_run: schedule.last_run.map(|run| ScheduleRunView {
             scheduled_at: timing.format(run.date),
@@ -239,4 +281,34 @@ fn view<'a>(
         }),
         warnings: timing.warnings(),
     })
+}
+
+fn values_view(caller: &Caller, values: &ScheduleValues) -> Result<Box<RawValue>, Problem> {
+    let (cron, time_zone, every_seconds) = values.timing.as_ref().map(timing_fields).unwrap_or_default();
+    let message = values.message.as_ref().map(|one| {
+        ScheduleMessage::new(&one.template, one.is_publication, may_see_contents(caller, &one.template))
+    });
+    let view = ValuesView {
+        cron,
+        time_zone,
+        every_seconds,
+        message: message.transpose()?,
+        overlap: values.overlap.map(|overlap| overlap.as_str()),
+        catch_up: values.catch_up.map(|catch_up| catch_up.as_str()),
+        enabled: values.enabled,
+    };
+    to_raw_value(&view).map_err(|error| Problem::internal().with_cause(error.to_string()))
+}
+
+/// `cron`, `time_zone` and `every_seconds`.
+fn timing_fields(timing: &Timing) -> (Option<&str>, Option<&str>, Option<u32>) {
+    match timing {
+        Timing::Cron { expression, time_zone } => (Some(expression), Some(time_zone), None),
+        Timing::Every { seconds } => (None, None, Some(*seconds)),
+    }
+}
+
+fn may_see_contents(caller: &Caller, message: &Template) -> bool {
+    let is_reader = caller.0.has_scope(Scope::MessagesRead) && caller.0.is_service(&message.sender);
+    is_reader || caller.0.may_send_as(&message.sender)
 }

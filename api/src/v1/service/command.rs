@@ -5,6 +5,7 @@
 //! log records what a service does for itself only if that concerns an operator's decision.
 
 use std::future::Future;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Body;
@@ -78,19 +79,22 @@ impl ServiceRequest<'_> {
         self.propose(action, target, own.is_some() && !concerns_decision, command).await
     }
 
-    /// Removes the service.
-    pub(super) async fn remove(&self, force: bool) -> Result<ChangeResult, Problem> {
+    /// Removes the service; with a `label`, as its manifest.
+    pub(super) async fn remove(&self, force: bool, label: Option<Arc<str>>) -> Result<ChangeResult, Problem> {
         let service = self.service;
         let own = self.state_if_own().await?;
         let concerns_decision = own.as_ref().is_some_and(|state| state.has_operator_decision(service));
         let command = async {
+            let state = self.hub.read_control(true, self.hub.deadline()).await?;
             if !force {
-                let state = self.hub.read_control(true, self.hub.deadline()).await?;
                 name_use::check_removal(self.hub, &state, service).await?;
             }
 
             let service = service.clone();
             Ok(match self.revision() {
+                revision if label.is_some() && state.owns_all_values() => {
+                    Command::Prune { service, label, force, revision }
+                }
                 revision if own.is_some() && !self.is_operator() => {
                     Command::OwnDeregister { service, force, revision }
                 }

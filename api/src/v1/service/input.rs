@@ -2,20 +2,28 @@
 
 use std::sync::Arc;
 
-use hub_core::control::{ServiceUpdate, SettingsChange};
+use hub_core::control::{ServiceUpdate, SettingsChange, State, WeightChange};
 use hub_core::error::FieldError;
 use hub_core::id::{InstanceId, ServiceName};
-use hub_core::registry::{MAX_INSTANCES, TargetUrl, UrlError};
-use hub_types::enums::SettingOwner;
-use hub_types::service_settings::ServiceSettings;
+use hub_core::registry::{CheckKind, MAX_INSTANCES, Service, TargetUrl, UrlError};
+use hub_types::enums::{HealthCheckKind, SettingOwner};
+use hub_types::service_settings::{ServiceSettings, SettingsPatch};
 use serde_json::value::RawValue;
 
 use super::settings_input;
 use crate::json::{self, Path, Reader};
 use crate::v1::signing_secret::read_signing_secret;
 
-/// Default weight of an instance.
-const DEFAULT_WEIGHT: u16 = 100;
+/// What a registration does to the values that it does not name.
+#[derive(Clone, Copy)]
+pub(super) enum Unnamed<'a> {
+    /// Its owner gives them back.
+    Reset,
+    /// They stay, but a named object such as `metadata` is replaced whole.
+    Kept,
+    /// They stay, and so do the members of such an object in this state.
+    Patched(&'a State),
+}
 
 /// A registration without what is invalid in it.
 pub(super) struct ReadRegistration {
@@ -25,32 +33,37 @@ pub(super) struct ReadRegistration {
     pub(super) is_short: bool,
 }
 
-/// Reads a registration; with `is_merge`, its settings are a patch. The order of reading is the order of the
-/// errors.
+/// Reads a registration. The order of reading is the order of the errors.
 pub(super) fn read(
     reader: &mut Reader<'_, '_, '_>,
     owner: SettingOwner,
-    is_merge: bool,
+    unnamed: Unnamed<'_>,
     fresh_secret: Arc<str>,
 ) -> ReadRegistration {
     let name: Option<ServiceName> = reader.required("name", Reader::parsed);
     let url = reader.string("url");
     let is_short = url.is_some();
-    let instances = reader.array("instances", MAX_INSTANCES, instance);
+    let no_weight = if matches!(unnamed, Unnamed::Reset) { WeightChange::Unset } else { WeightChange::Keep };
+    let instances = reader
+        .array("instances", MAX_INSTANCES, |value, path, errors| instance(value, path, errors, no_weight));
     let url = url.filter(|url| check_short_form(reader, url, instances.is_some()));
     let label = reader.string("label");
     let signing_secret = read_signing_secret(reader);
 
     // A setting counts even if it is empty or null. A manifest without any gives up those that it had.
-    let change = if reader.is_exhausted() && owner == SettingOwner::Registration {
-        SettingsChange::Keep
-    } else if is_merge {
-        SettingsChange::Patch(settings_input::read_patch(reader, &ServiceSettings::default()))
-    } else {
-        SettingsChange::Replace(settings_input::read_whole(reader))
+    let change = match unnamed {
+        _ if reader.is_exhausted() && owner != SettingOwner::Manifest => SettingsChange::Keep,
+        Unnamed::Reset => SettingsChange::Replace(settings_input::read_whole(reader)),
+        Unnamed::Kept => {
+            SettingsChange::Patch(settings_input::read_patch(reader, &ServiceSettings::default()))
+        }
+        Unnamed::Patched(state) => {
+            let old = name.as_ref().and_then(|name| state.services.get(name));
+            SettingsChange::Patch(read_patch(reader, old.map(AsRef::as_ref)))
+        }
     };
 
-    let short_form = url.and_then(|url| Some((default_id(&url).ok()?, url.into(), DEFAULT_WEIGHT)));
+    let short_form = url.and_then(|url| Some((default_id(&url).ok()?, url.into(), no_weight)));
     let update = name.map(|name| ServiceUpdate {
         change,
         instances: instances.into_iter().flatten().chain(short_form).collect(),
@@ -59,6 +72,19 @@ pub(super) fn read(
         ..ServiceUpdate::new(name, owner, signing_secret.map_or(fresh_secret, Arc::from))
     });
     ReadRegistration { update, is_short }
+}
+
+/// As in any registration, whoever describes a health check wants one.
+fn read_patch(reader: &mut Reader<'_, '_, '_>, old: Option<&Service>) -> SettingsPatch {
+    let names_check =
+        reader.has("health_check") && !reader.nulls().iter().any(|name| name.starts_with("health_check"));
+    let current = old.map(Service::effective_settings).unwrap_or_default();
+
+    let mut patch = settings_input::read_patch(reader, &current);
+    if names_check && old.is_none_or(|old| old.health_check.kind == CheckKind::None) {
+        patch.set.health_check.kind.get_or_insert(HealthCheckKind::Http);
+    }
+    patch
 }
 
 /// Whether `url` gives the service an instance.
@@ -74,11 +100,13 @@ fn instance(
     value: &RawValue,
     path: &Path<'_>,
     errors: &mut Vec<FieldError>,
-) -> Option<(InstanceId, Arc<str>, u16)> {
+    no_weight: WeightChange,
+) -> Option<(InstanceId, Arc<str>, WeightChange)> {
     let mut reader = Reader::new(json::shape_of(value), path, errors);
     let url = reader.required_text("url");
     let id = reader.text("id");
-    let weight = reader.number("weight", 1, 1_000);
+    let no_weight = if reader.has("weight") { WeightChange::Unset } else { no_weight };
+    let weight = reader.number("weight", 1, 1_000).map_or(no_weight, WeightChange::Set);
 
     let id = match (id, &url) {
         (Some(id), _) => {
@@ -88,7 +116,7 @@ fn instance(
         (None, None) => None,
     };
     reader.finish();
-    Some((id?, url?.into(), weight.unwrap_or(DEFAULT_WEIGHT)))
+    Some((id?, url?.into(), weight))
 }
 
 /// The id of an instance without one.

@@ -12,14 +12,13 @@ use hub_core::control::{self, Command, Reply, ServiceUpdate, SettingsChange};
 use hub_core::error::code;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::{CheckKind, MAX_INSTANCES, MAX_SERVICES, Service};
-use hub_types::enums::SettingOwner;
 use hub_types::service::RegistrationInput;
 use hub_types::service_settings::ServiceSettings;
 use hub_types::service_view::RegisteredView;
 
 use super::command::{authorized_service, service_change_response};
 use super::heartbeat::count_as_heartbeat;
-use super::input::{self, ReadRegistration};
+use super::input::{self, ReadRegistration, Unnamed};
 use super::resolve::{check_urls, resolve};
 use super::settings_input;
 use super::view::service_view;
@@ -27,10 +26,11 @@ use super::warnings::{patch_warnings, warnings};
 use crate::extract::{Params, read_body};
 use crate::hub::Hub;
 use crate::json;
-use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
+use crate::parameters::{IdempotencyKeyHeader, ManifestParams, ReasonHeader};
 use crate::prefix::PREFIX;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, ChangeResult, no_service, submit};
+use crate::v1::owners::{Author, operator_or_own};
 use crate::v1::signing_secret::generate_secret;
 use crate::v1::{label, name_use};
 
@@ -53,8 +53,9 @@ const MAX_BODY: usize = 1 << 20;
         ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision, or at one of several; `*`: only if it exists."),
         ("If-None-Match" = Option<String>, Header, description = "`*`: only if it does not exist."),
         ("dry_run" = Option<bool>, Query, description = "Change nothing: the answer is 200 with the service as it would be."),
-        ("manifest" = Option<bool>, Query, description = "With the scope `cluster:admin`, the settings are a manifest's: they override those of registrations, and replace those of the last manifest."),
+        ManifestParams,
         ("merge" = Option<bool>, Query, description = "Change only the named settings, and reset those that are `null`."),
+        ("operator" = Option<bool>, Query, description = "The settings and weights are a merge patch. With the scope `cluster:admin`, those that it names become an operator's."),
         IdempotencyKeyHeader,
     ),
     request_body = RegistrationInput,
@@ -76,22 +77,28 @@ pub(super) async fn register(
 ) -> Result<Response, Problem> {
     change.caller.require_any(&[Scope::ServicesRegister, Scope::ClusterAdmin])?;
     let is_dry_run = params.flag("dry_run");
-    let is_manifest = params.flag("manifest");
+    let is_admin = change.caller.0.has_scope(Scope::ClusterAdmin);
+    let author = Author::read(&mut params, is_admin);
     let is_merge = params.flag("merge");
+    let is_operator = params.flag("operator");
     params.finish()?;
-
-    // A service may apply a file for itself, but must not replace the manifest of its operators with it.
-    let is_operator = change.caller.0.has_scope(Scope::ClusterAdmin);
-    let owner = if is_manifest && is_operator { SettingOwner::Manifest } else { SettingOwner::Registration };
     let body = read_body(&hub, &change.headers, body, MAX_BODY, false).await?;
+
+    let state = hub.read_control(true, hub.deadline()).await?;
+    let (owner, unnamed) = match (is_operator, is_merge) {
+        (true, _) => (operator_or_own(is_admin), Unnamed::Patched(&state)),
+        (false, true) => (author.owner, Unnamed::Kept),
+        (false, false) => (author.owner, Unnamed::Reset),
+    };
     let (ReadRegistration { update, is_short }, mut errors) =
-        json::read_fields(&body.bytes, |reader| input::read(reader, owner, is_merge, generate_secret(&hub)))?;
+        json::read_fields(&body.bytes, |reader| input::read(reader, owner, unnamed, generate_secret(&hub)))?;
     let Some(mut update) = update else { return Err(Problem::fields(errors)) };
     let name = update.name.clone();
     change.caller.require_owner(&name)?;
     label::authorize(&hub, &change.caller, update.label.as_deref(), Scope::ClusterAdmin).await?;
 
-    let state = hub.read_control(true, hub.deadline()).await?;
+    update.take_over = author.take_over;
+    state.check_service_label(&update)?;
     errors.extend(check_urls(&hub, &update, is_short));
     let resolved = resolve(&hub, &change, &state, &mut update, is_short, errors)?;
     name_use::check_new_service(&hub, &name).await?;
@@ -101,7 +108,7 @@ pub(super) async fn register(
         return Ok(service_change_response(&hub, state.revision, service.revision, view));
     }
 
-    let command = Command::UpdateService(Box::new(update.clone()));
+    let command = update.clone().into_command(&state);
     let instances: Vec<_> = update.instances.iter().map(|(id, ..)| id.clone()).collect();
     let changed = propose(&hub, &change, &name, command, &instances).await?;
     let index = changed.index;
@@ -160,7 +167,7 @@ pub(super) async fn patch(
     let (patch, errors) =
         json::read_fields(&body.bytes, |reader| settings_input::read_patch(reader, &current))?;
     let is_operator = change.caller.0.has_scope(Scope::ClusterAdmin);
-    let owner = if is_operator { SettingOwner::Operator } else { SettingOwner::Registration };
+    let owner = operator_or_own(is_operator);
     let mut update = ServiceUpdate {
         change: SettingsChange::Patch(patch.clone()),
         must_exist: true,

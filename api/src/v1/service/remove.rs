@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use hub_core::access::Scope;
 use hub_core::control::ServiceChange;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
@@ -14,10 +15,10 @@ use hub_core::id::ServiceName;
 use super::command::{ServiceRequest, authorized_service, if_match_only, instance_id};
 use crate::extract::{Params, if_match, reject_body};
 use crate::hub::Hub;
-use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
+use crate::parameters::{IdempotencyKeyHeader, PruneParam, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, change_response};
-use crate::v1::name_use;
+use crate::v1::{name_use, owners};
 
 /// Remove a service
 ///
@@ -26,8 +27,7 @@ use crate::v1::name_use;
 /// removed, unless `force=true`. They then wait until it registers again or they are resolved by hand.
 ///
 /// If a service removes itself, an operator's pause and maintenance, and what an operator or a manifest has
-/// set, apply again when it registers. A removal
-/// with the scope `cluster:admin` ends them.
+/// set, apply again when it registers. A removal with the scope `cluster:admin` ends them.
 #[utoipa::path(
     delete,
     path = "/api/v1/services/{name}",
@@ -37,6 +37,7 @@ use crate::v1::name_use;
         ("name" = String, Path, description = "The service's name."),
         ("drain" = Option<bool>, Query, description = "Wait for the backlog first."),
         ("force" = Option<bool>, Query, description = "Remove it even if open transactions or sagas need it."),
+        PruneParam,
         ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision."),
         ReasonHeader,
         IdempotencyKeyHeader,
@@ -53,6 +54,7 @@ pub(super) async fn deregister(
     let service = authorized_service(&change, &name)?;
     let drain = params.flag("drain");
     let force = params.flag("force");
+    let (_, label) = owners::read_remover(&mut params, change.caller.0.has_scope(Scope::ClusterAdmin));
     params.finish()?;
     let expected = if_match(&change.headers)?;
     reject_body(&hub, body).await?;
@@ -60,7 +62,7 @@ pub(super) async fn deregister(
         wait_until_drained(&hub, &service, hub.long_deadline()).await?;
     }
     let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
-    let changed = request.remove(force).await?;
+    let changed = request.remove(force, label).await?;
     Ok(change_response(&hub, changed.index, StatusCode::NO_CONTENT))
 }
 

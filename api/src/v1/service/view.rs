@@ -21,21 +21,27 @@ use utoipa::ToSchema;
 use super::headers;
 use super::health_view::{health_since, instance_health, pause_view, service_status};
 use crate::v1::message::AttemptView;
+use crate::v1::owners;
 
 /// The service as `caller` may see it.
 pub(super) fn service_view(service: &Service, state: &control::State, caller: &Principal) -> ServiceView {
     let Service { delivery, retry, health_check: check, .. } = service;
     let shows_values = headers::may_see(caller, &service.name);
+    let weights = |instance: &Instance| {
+        let by_owner = service.owners.iter().flat_map(|owned| &owned.weights.by_owner);
+        by_owner.filter_map(|(owner, own)| Some((owner.as_str().into(), *own.get(&instance.id)?))).collect()
+    };
     let instance = |instance: &Instance| InstanceView {
         id: instance.id.to_string(),
         url: instance.url.to_string(),
         weight: instance.weight,
+        weights: weights(instance),
         health: instance_health(instance, service, state).as_str().into(),
         maintenance: instance.maintenance,
         health_since: health_since(instance, service, state),
         registered_at: instance.registered_at,
     };
-    let owners = service.owners.iter().flat_map(|owned| owned.owners());
+    let owners = service.owners.iter().flat_map(|owned| owned.settings.owners());
     let owners = owners.map(|(setting, owner)| (setting.to_string(), owner.as_str().into()));
 
     ServiceView {
@@ -99,13 +105,7 @@ pub(super) fn service_view(service: &Service, state: &control::State, caller: &P
 
 /// The values that do not apply, by owner.
 fn overridden(owned: &OwnedSettings, shows_values: bool) -> BTreeMap<String, ServiceSettings> {
-    let mut shown = BTreeMap::<String, ServiceSettings>::new();
-    for (owner, settings) in &owned.by_owner {
-        for (setting, _) in owned.overridden(*owner) {
-            shown.entry(owner.as_str().into()).or_default().copy(setting, settings);
-        }
-    }
-
+    let mut shown = owners::overridden(&owned.settings);
     if !shows_values {
         shown.values_mut().for_each(headers::hide);
     }

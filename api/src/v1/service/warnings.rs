@@ -1,19 +1,21 @@
 //! What a registration or a patch is accepted with, but does not do as its author may expect.
 
 use hub_core::concurrency::Shares;
-use hub_core::control::{ServiceUpdate, State};
+use hub_core::control::{ServiceUpdate, State, WeightChange};
 use hub_core::registry::{DeliverySettings, Service};
 use hub_types::enums::SettingOwner;
 use hub_types::service_settings::{Setting, SettingsPatch};
 
 use crate::hub::Hub;
+use crate::v1::owners::{does_not_apply, stays};
 
 /// One sentence for each, about the service as the update has left it.
 pub(super) fn warnings(hub: &Hub, service: &Service, update: &ServiceUpdate) -> Vec<String> {
     let mut warnings = overridden(service, update);
+    warnings.extend(overridden_weights(service, update));
 
     // A worker would log at every start what only somebody else can correct.
-    let owners = service.owners.iter().flat_map(|owned| owned.owners());
+    let owners = service.owners.iter().flat_map(|owned| owned.settings.owners());
     let of_others: Vec<_> =
         owners.filter(|(_, owner)| *owner != update.owner).map(|(setting, _)| setting).collect();
     let own = ineffective(hub, service).into_iter().filter(|(setting, _)| !of_others.contains(setting));
@@ -32,11 +34,11 @@ pub(super) fn patch_warnings(
     let Some(old) = before.services.get(&service.name) else { return Vec::new() };
     let mut warnings = Vec::new();
 
-    let owners = old.owners.iter().flat_map(|owned| owned.owners());
+    let owners = old.owners.iter().flat_map(|owned| owned.settings.owners());
     for (setting, other) in owners.filter(|(_, other)| *other != owner) {
         let is_object = matches!(setting, Setting::Headers | Setting::CheckHeaders | Setting::Metadata);
         if patch.unset.contains(&setting) {
-            warnings.push(format!("`{setting}` stays, because {} has set it", other.with_article()));
+            warnings.push(stays(setting, other));
         } else if is_object && other < owner && patch.set.has(setting) {
             warnings.push(format!(
                 "you own all of `{setting}`: the changes of {} to it do not apply until you unset it",
@@ -71,12 +73,20 @@ fn overridden(service: &Service, update: &ServiceUpdate) -> Vec<String> {
     let effective = service.effective_settings();
 
     owned
+        .settings
         .overridden(update.owner)
         .filter(|(setting, _)| given.has(*setting) && !given.agrees_on(*setting, &effective))
-        .map(|(setting, by)| {
-            format!("`{setting}` does not apply as given: {} overrides it", by.with_article())
-        })
+        .map(|(setting, by)| does_not_apply(setting, by))
         .collect()
+}
+
+fn overridden_weights(service: &Service, update: &ServiceUpdate) -> impl Iterator<Item = String> {
+    update.instances.iter().filter_map(|(id, _, weight)| {
+        let WeightChange::Set(weight) = weight else { return None };
+        let by = service.owners.as_ref()?.weights.owner_of(id)?;
+        (service.instances.get(id)?.weight != *weight)
+            .then(|| does_not_apply(format!("instances.{id}.weight"), by))
+    })
 }
 
 /// A default is never the cause: clients send defaults back as they have read them.

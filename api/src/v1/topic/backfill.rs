@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::control::{Refusal, State};
+use hub_core::control::State;
 use hub_core::id::ServiceName;
 use hub_core::job::MAX_PER_SECOND;
 use hub_core::port::SubscriptionId;
 use hub_core::time::Timestamp;
 use hub_core::topic::{BackfillPhase, BackfillRequest, Subscription};
-use hub_types::topic::{BackfillPreview, BackfillView, SubscribeInput, SubscriptionInput};
+use hub_types::topic::{BackfillPreview, BackfillView};
 
 use crate::hub::Hub;
 use crate::json::Reader;
@@ -22,47 +22,28 @@ const DEFAULT_RATE: u32 = 1_000;
 /// By how much a caller's clock may be ahead.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
 
-/// What a request with `since` asks for.
-pub(super) struct RequestedBackfill {
-    pub(super) request: BackfillRequest,
-    pub(super) is_dry_run: bool,
-}
-
-impl RequestedBackfill {
-    /// `None` if the body has no `since`.
-    pub(super) fn new(input: &SubscribeInput, change: &ChangeRequest, now: Timestamp) -> Option<Self> {
-        let request = BackfillRequest {
-            since: input.since?,
-            per_second: input.rate_per_second.unwrap_or(DEFAULT_RATE),
-            by: change.actor(),
-            reason: change.comment(),
-            at: now,
-        };
-        Some(Self { request, is_dry_run: input.dry_run == Some(true) })
-    }
-}
-
-/// Reads the fields that a body has besides its `subscription`.
+/// Reads the fields of a backfill; `None` if the body has no valid `since`.
 pub(super) fn read(
     reader: &mut Reader<'_, '_, '_>,
-    subscription: SubscriptionInput,
+    change: &ChangeRequest,
     now: Timestamp,
-) -> SubscribeInput {
-    let since = reader.text("since").map(|text| text.parse::<Timestamp>());
-    let rate_per_second = reader.number("rate_per_second", 1, MAX_PER_SECOND);
-    let dry_run = reader.typed("dry_run", "true or false");
+) -> Option<BackfillRequest> {
+    let has_since = reader.has("since");
+    let since: Option<Timestamp> = reader.parsed("since");
+    let per_second = reader.number("rate_per_second", 1, MAX_PER_SECOND);
 
-    match since {
-        Some(Ok(since)) if since > now.plus(MAX_CLOCK_SKEW) => {
-            reader.invalid("since", "is in the future: leave it out to get the publications from now on");
-        }
-        Some(Err(error)) => reader.invalid("since", error.to_string()),
-        None if rate_per_second.is_some() || dry_run == Some(true) => {
-            reader.invalid("since", "is required with `rate_per_second` and `dry_run`");
-        }
-        _ => {}
+    if since.is_some_and(|since| since > now.plus(MAX_CLOCK_SKEW)) {
+        reader.invalid("since", "is in the future: leave it out to get the publications from now on");
+    } else if per_second.is_some() && !has_since {
+        reader.invalid("since", "is required with `rate_per_second`");
     }
-    SubscribeInput { subscription, since: since.and_then(Result::ok), rate_per_second, dry_run }
+    Some(BackfillRequest {
+        since: since?,
+        per_second: per_second.unwrap_or(DEFAULT_RATE),
+        by: change.actor(),
+        reason: change.comment(),
+        at: now,
+    })
 }
 
 /// Counts the publications that the subscriber would get.
@@ -74,9 +55,6 @@ pub(super) async fn preview(
     request: &BackfillRequest,
 ) -> Result<BackfillPreview, Problem> {
     let SubscriptionId { topic, subscriber } = id;
-    state.topic(topic).ok_or(Refusal::NoTopic)?;
-    state.services.get(subscriber).filter(|service| !service.is_topic()).ok_or(Refusal::NoService)?;
-
     if state.is_repeated_backfill(id, subscription, request.since) {
         return Ok(BackfillPreview { is_repeat: true, ..BackfillPreview::default() });
     }

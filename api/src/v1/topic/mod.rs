@@ -5,6 +5,7 @@ mod backfill;
 mod manage;
 mod read;
 mod subscription;
+mod subscription_input;
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new()
         .routes(routes!(read::list))
         .routes(routes!(read::get, manage::create, manage::delete))
-        .routes(routes!(subscription::subscribe, subscription::unsubscribe))
+        .routes(routes!(subscription::subscribe, subscription::patch, subscription::unsubscribe))
 }
 
 /// The name of a topic in a path. No topic has an invalid name.

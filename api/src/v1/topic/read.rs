@@ -8,8 +8,9 @@ use axum::response::Response;
 use hub_core::access::Scope;
 use hub_core::control::{self, Refusal};
 use hub_core::id::ServiceName;
+use hub_core::ownership::Owned;
 use hub_core::registry::Service;
-use hub_core::topic::Subscription;
+use hub_core::topic::{Subscription, SubscriptionValues};
 use hub_types::topic::{SubscriptionView, TopicPage, TopicView};
 
 use super::{backfill, topic_name};
@@ -18,6 +19,7 @@ use crate::hub::Hub;
 use crate::parameters::ConsistencyParam;
 use crate::problem::Problem;
 use crate::v1::control::read;
+use crate::v1::owners;
 use crate::v1::page::ServicePager;
 
 const READERS: [Scope; 4] =
@@ -83,7 +85,7 @@ pub(super) fn topic_view(topic: &Service, state: &control::State) -> TopicView {
     let view = |(service, filters): (&ServiceName, &Arc<Subscription>)| SubscriptionView {
         denied: state.access.withholds_copies(service, &topic.name),
         backfill: backfill::view(state, &topic.name, service),
-        ..subscription_view(service, filters)
+        ..subscription_view(state, service, filters, &state.subscription_values(&topic.name, service).values)
     };
 
     TopicView {
@@ -95,7 +97,12 @@ pub(super) fn topic_view(topic: &Service, state: &control::State) -> TopicView {
     }
 }
 
-pub(super) fn subscription_view(service: &ServiceName, subscription: &Subscription) -> SubscriptionView {
+pub(super) fn subscription_view(
+    state: &control::State,
+    service: &ServiceName,
+    subscription: &Subscription,
+    values: &Owned<SubscriptionValues>,
+) -> SubscriptionView {
     let strings = |texts: &[Arc<str>]| texts.iter().map(ToString::to_string).collect();
     SubscriptionView {
         service: service.to_string(),
@@ -106,6 +113,9 @@ pub(super) fn subscription_view(service: &ServiceName, subscription: &Subscripti
             .iter()
             .map(|(name, values)| (name.to_string(), strings(values)))
             .collect(),
+        owners: owners::owner_names(state, values),
+        overridden: owners::overridden(values),
+        warnings: Vec::new(),
         denied: false,
         backfill: None,
         preview: None,

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::control::test_log::{apply_checked, upgraded};
-use crate::control::{Command, Machine, Reply};
-use crate::registry::{CheckKind, Service};
+use crate::control::{Machine, Reply};
+use crate::registry::CheckKind;
 
 fn settings(json: Value) -> ServiceSettings {
     serde_json::from_str(&json.to_string()).unwrap()
@@ -37,7 +37,10 @@ fn unset(setting: Setting) -> ServiceUpdate {
 }
 
 fn with_address(update: ServiceUpdate) -> ServiceUpdate {
-    ServiceUpdate { instances: vec![("a".parse().unwrap(), "http://a.test".into(), 100)], ..update }
+    ServiceUpdate {
+        instances: vec![("a".parse().unwrap(), "http://a.test".into(), WeightChange::Set(100))],
+        ..update
+    }
 }
 
 fn submit(machine: &mut Machine, update: ServiceUpdate) -> Reply {
@@ -62,7 +65,7 @@ fn refuse(machine: &mut Machine, update: ServiceUpdate) -> String {
 /// A cluster with a service that 0.5 has stored.
 fn stored_without_owners(json: Value) -> Machine {
     let mut machine = upgraded();
-    let owned = OwnedSettings { unowned: settings(json), ..OwnedSettings::default() };
+    let owned = OwnedSettings { settings: Owned::unowned(settings(json)), ..OwnedSettings::default() };
     apply_checked(
         &mut machine,
         Command::Register(Box::new(Registration::named("stock").with_settings(&owned))),
@@ -174,7 +177,10 @@ fn a_patch_keeps_the_settings_without_an_owner_that_it_does_not_name() {
 
     let service = accept(&mut machine, set(json!({"retry": {"max_retries": 1}})));
     assert_eq!(service.effective_settings(), expected);
-    assert_eq!(Vec::from_iter(service.owners.as_ref().unwrap().owners()), [(Setting::MaxRetries, Operator)]);
+    assert_eq!(
+        Vec::from_iter(service.owners.as_ref().unwrap().settings.owners()),
+        [(Setting::MaxRetries, Operator)]
+    );
 }
 
 #[test]

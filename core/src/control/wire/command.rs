@@ -7,15 +7,16 @@ use serde::{Deserialize, Serialize};
 use super::access::AccessCommandV1;
 use super::database::DatabaseCommandV1;
 use super::frozen::frozen;
+use super::owners::{RuleUpdateV1, ScheduleUpdateV1, SubscriptionUpdateV1};
 use super::saga;
 use super::schedule::{self, ScheduleCommandV1};
 use super::shared::HealthV1;
 use super::{
     KIND_ACCESS, KIND_ADMIT, KIND_CHANGE_AT, KIND_DATABASE, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE,
     KIND_EXPEDITE_RETRIES, KIND_FINISH_UPGRADE, KIND_INIT_CLUSTER, KIND_JOB_PROGRESS, KIND_OWN_CHANGE,
-    KIND_OWN_DEREGISTER, KIND_RAISE_FROM_V0_1, KIND_REGISTER, KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME,
-    KIND_ROTATE_SECRET, KIND_SAGA, KIND_SCHEDULE, KIND_SET_DRAINING, KIND_SET_HEALTH, KIND_SET_MAINTENANCE,
-    KIND_SET_PAUSED,
+    KIND_OWN_DEREGISTER, KIND_PRUNE, KIND_RAISE_FROM_V0_1, KIND_REGISTER, KIND_REMOVE, KIND_REMOVE_EXPIRED,
+    KIND_RESUME, KIND_ROTATE_SECRET, KIND_SAGA, KIND_SCHEDULE, KIND_SET_DRAINING, KIND_SET_HEALTH,
+    KIND_SET_MAINTENANCE, KIND_SET_PAUSED, KIND_UPDATE_RULE, KIND_UPDATE_SCHEDULE, KIND_UPDATE_SUBSCRIPTION,
 };
 use super::{breaker_command, job, registration, service_update, topic, transaction_command};
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
@@ -171,6 +172,14 @@ struct OwnDeregisterV1 {
     revision: Option<u64>,
 }
 
+#[derive(Serialize, Deserialize)]
+struct PruneV1 {
+    service: ServiceName,
+    label: Option<Arc<str>>,
+    force: bool,
+    revision: Option<u64>,
+}
+
 frozen!(enum RetryScopeV1 of RetryScope { Nacked {}, Planned {}, All {} });
 
 #[derive(Serialize, Deserialize)]
@@ -286,6 +295,10 @@ fn decode_service_command(kind: Kind, body: &[u8]) -> Result<Option<Command>, Co
             let OwnDeregisterV1 { service, force, revision } = decode_body(body)?;
             Command::OwnDeregister { service, force, revision }
         }
+        KIND_PRUNE => {
+            let PruneV1 { service, label, force, revision } = decode_body(body)?;
+            Command::Prune { service, label, force, revision }
+        }
         KIND_EXPEDITE_RETRIES => {
             let ExpediteRetriesV1 { service, retries } = decode_body(body)?;
             Command::ExpediteRetries { service, retries: retries.into() }
@@ -391,6 +404,26 @@ impl codec::Command for Command {
                 let body = ExpediteRetriesV1 { service: service.clone(), retries: (*retries).into() };
                 Envelope::required(KIND_EXPEDITE_RETRIES, 1, &body)
             }
+            Self::Prune { service, label, force, revision } => {
+                let body = PruneV1 {
+                    service: service.clone(),
+                    label: label.clone(),
+                    force: *force,
+                    revision: *revision,
+                };
+                Envelope::required(KIND_PRUNE, 1, &body)
+            }
+            Self::UpdateSubscription(update) => Envelope::required(
+                KIND_UPDATE_SUBSCRIPTION,
+                1,
+                &SubscriptionUpdateV1::from((**update).clone()),
+            ),
+            Self::UpdateSchedule(update) => {
+                Envelope::required(KIND_UPDATE_SCHEDULE, 1, &ScheduleUpdateV1::from((**update).clone()))
+            }
+            Self::UpdateRule(update) => {
+                Envelope::required(KIND_UPDATE_RULE, 1, &RuleUpdateV1::from((**update).clone()))
+            }
             Self::Breaker(command) => breaker_command::encode(command),
             Self::Transaction(command) => transaction_command::encode(command),
             Self::Job(command) => job::encode(command),
@@ -453,6 +486,13 @@ impl codec::Command for Command {
             KIND_SCHEDULE => Self::Schedule(decode_body::<ScheduleCommandV1>(body)?.into()),
             KIND_DATABASE => Self::Database(decode_body::<DatabaseCommandV1>(body)?.into()),
             KIND_ACCESS => Self::Access(decode_body::<AccessCommandV1>(body)?.into()),
+            KIND_UPDATE_SUBSCRIPTION => {
+                Self::UpdateSubscription(Box::new(decode_body::<SubscriptionUpdateV1>(body)?.into()))
+            }
+            KIND_UPDATE_SCHEDULE => {
+                Self::UpdateSchedule(Box::new(decode_body::<ScheduleUpdateV1>(body)?.into()))
+            }
+            KIND_UPDATE_RULE => Self::UpdateRule(Box::new(decode_body::<RuleUpdateV1>(body)?.into())),
             KIND_RESUME => {
                 decode_body::<()>(body)?;
                 Self::Resume
@@ -489,7 +529,13 @@ impl codec::Command for Command {
             Self::Job(command) => job::size_hint(command),
             Self::Saga(command) => saga::size_hint(command),
             Self::Schedule(command) => schedule::size_hint(command),
-            Self::UpdateService(_) | Self::Topic(_) | Self::Access(_) => 64 + self.encode().body.len(),
+            Self::UpdateService(_)
+            | Self::UpdateSubscription(_)
+            | Self::UpdateSchedule(_)
+            | Self::UpdateRule(_)
+            | Self::Prune { .. }
+            | Self::Topic(_)
+            | Self::Access(_) => 64 + self.encode().body.len(),
             Self::Gone(gone) | Self::GoneForMessage(gone, _) => 256 + gone.url.len(),
             Self::ChangeAt { revisions, .. } => 512 + 9 * revisions.len(),
             Self::OwnChange { revisions, .. } => 512 + 9 * revisions.as_ref().map_or(0, Vec::len),

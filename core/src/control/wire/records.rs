@@ -41,6 +41,9 @@ impl State {
         let root = Self {
             services: OrdMap::new(),
             subscriptions: OrdMap::new(),
+            subscription_owners: OrdMap::new(),
+            schedule_owners: OrdMap::new(),
+            rule_owners: OrdMap::new(),
             backfills: OrdMap::new(),
             access: AccessRules::default(),
             revocations: Revocations::default(),
@@ -68,6 +71,9 @@ impl State {
 
         diff.items(|state| &state.services, |state, item| state.services = item);
         diff.items(|state| &state.subscriptions, |state, item| state.subscriptions = item);
+        diff.items(|state| &state.subscription_owners, |state, item| state.subscription_owners = item);
+        diff.items(|state| &state.schedule_owners, |state, item| state.schedule_owners = item);
+        diff.items(|state| &state.rule_owners, |state, item| state.rule_owners = item);
         diff.items(|state| &state.backfills, |state, item| state.backfills = item);
         diff.items(|state| &state.access.0, |state, item| state.access.0 = item);
         diff.items(|state| &state.revocations.0, |state, item| state.revocations.0 = item);

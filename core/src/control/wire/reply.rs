@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::breaker::RefusedV1;
 use super::job::JobV1;
 use super::owned_service::{ServiceReplyV1, ServiceV9};
+use super::owners::ConflictV1;
 use super::record::RecordV1;
 use super::saga::{SagaRefusedV1, SagaShape, SagaV1, SagaV3};
 use super::saga_tagged::SagaV4;
@@ -47,6 +48,7 @@ pub(super) enum RefusalV1 {
     SecretMismatch,
     Saga(SagaRefusedV1),
     Schedule(ScheduleRefusedV1),
+    Owner(ConflictV1),
 }
 
 impl From<&Refusal> for RefusalV1 {
@@ -75,6 +77,7 @@ impl From<&Refusal> for RefusalV1 {
             Refusal::SecretMismatch => Self::SecretMismatch,
             Refusal::Saga(refused) => Self::Saga((*refused).into()),
             Refusal::Schedule(refused) => Self::Schedule((*refused).into()),
+            Refusal::Owner(conflict) => Self::Owner(conflict.clone().into()),
         }
     }
 }
@@ -103,6 +106,7 @@ impl From<RefusalV1> for Refusal {
             RefusalV1::SecretMismatch => Self::SecretMismatch,
             RefusalV1::Saga(refused) => Self::Saga(refused.into()),
             RefusalV1::Schedule(refused) => Self::Schedule(refused.into()),
+            RefusalV1::Owner(conflict) => Self::Owner(conflict.into()),
         }
     }
 }

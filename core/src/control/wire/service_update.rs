@@ -7,7 +7,7 @@ use super::KIND_REGISTER;
 use super::settings::SettingsV1;
 use super::tagged::{self, narrow, parse};
 use crate::codec::{CodecError, Envelope};
-use crate::control::{ServiceUpdate, SettingsChange};
+use crate::control::{ServiceUpdate, SettingsChange, WeightChange};
 
 pub(super) const VERSION: u16 = 10;
 
@@ -33,6 +33,8 @@ struct RegisterV10 {
     if_revision: Option<u64>,
     #[prost(bool, tag = "11")]
     must_exist: bool,
+    #[prost(bool, tag = "12")]
+    take_over: bool,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
@@ -58,8 +60,10 @@ struct Address {
     id: String,
     #[prost(string, tag = "2")]
     url: String,
-    #[prost(uint32, tag = "3")]
-    weight: u32,
+    #[prost(uint32, optional, tag = "3")]
+    weight: Option<u32>,
+    #[prost(bool, tag = "4")]
+    unsets_weight: bool,
 }
 
 pub(super) fn encode(update: &ServiceUpdate) -> Envelope {
@@ -74,7 +78,11 @@ pub(super) fn encode(update: &ServiceUpdate) -> Envelope {
     let instances = update.instances.iter().map(|(id, url, weight)| Address {
         id: id.to_string(),
         url: url.to_string(),
-        weight: (*weight).into(),
+        weight: match weight {
+            WeightChange::Set(weight) => Some((*weight).into()),
+            WeightChange::Keep | WeightChange::Unset => None,
+        },
+        unsets_weight: *weight == WeightChange::Unset,
     });
 
     let body = RegisterV10 {
@@ -88,6 +96,7 @@ pub(super) fn encode(update: &ServiceUpdate) -> Envelope {
         is_own_secret: update.is_own_secret,
         if_revision: update.if_revision,
         must_exist: update.must_exist,
+        take_over: update.take_over,
     };
     tagged::envelope(KIND_REGISTER, VERSION, &body)
 }
@@ -102,10 +111,14 @@ pub(super) fn decode(body: &[u8]) -> Result<ServiceUpdate, CodecError> {
             unset: unset.into_iter().map(parse).collect::<Result<_, _>>()?,
         }),
     };
-    let instances = stored
-        .instances
-        .into_iter()
-        .map(|Address { id, url, weight }| Ok((parse(id)?, url.into(), narrow(weight)?)));
+    let instances = stored.instances.into_iter().map(|Address { id, url, weight, unsets_weight }| {
+        let weight = match weight {
+            Some(weight) => WeightChange::Set(narrow(weight)?),
+            None if unsets_weight => WeightChange::Unset,
+            None => WeightChange::Keep,
+        };
+        Ok((parse(id)?, url.into(), weight))
+    });
 
     Ok(ServiceUpdate {
         name: parse(stored.name)?,
@@ -118,5 +131,6 @@ pub(super) fn decode(body: &[u8]) -> Result<ServiceUpdate, CodecError> {
         is_own_secret: stored.is_own_secret,
         if_revision: stored.if_revision,
         must_exist: stored.must_exist,
+        take_over: stored.take_over,
     })
 }

@@ -12,7 +12,8 @@ use serde_json::value::RawValue;
 
 use super::tagged::{malformed, narrow, parse};
 use crate::codec::CodecError;
-use crate::registry::OwnedSettings;
+use crate::ownership::Owned;
+use crate::registry::{OwnedSettings, Weights};
 
 /// An enum is stored as its word in the API.
 #[derive(Clone, PartialEq, Message)]
@@ -275,17 +276,38 @@ pub(super) struct OwnedSettingsV1 {
     unowned: SettingsV1,
     #[prost(message, required, tag = "3")]
     defaults: SettingsV1,
+    /// By owner.
+    #[prost(btree_map = "string, message", tag = "4")]
+    weights: BTreeMap<String, WeightsV1>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct WeightsV1 {
+    #[prost(btree_map = "string, uint32", tag = "1")]
+    by_instance: BTreeMap<String, u32>,
+}
+
+impl From<&Weights> for WeightsV1 {
+    fn from(weights: &Weights) -> Self {
+        Self { by_instance: weights.iter().map(|(id, weight)| (id.to_string(), (*weight).into())).collect() }
+    }
+}
+
+impl TryFrom<WeightsV1> for Weights {
+    type Error = CodecError;
+
+    fn try_from(stored: WeightsV1) -> Result<Self, CodecError> {
+        stored.by_instance.into_iter().map(|(id, weight)| Ok((parse(id)?, narrow(weight)?))).collect()
+    }
 }
 
 impl From<&OwnedSettings> for OwnedSettingsV1 {
-    fn from(OwnedSettings { by_owner, unowned, defaults }: &OwnedSettings) -> Self {
+    fn from(OwnedSettings { settings, weights, defaults }: &OwnedSettings) -> Self {
         Self {
-            by_owner: by_owner
-                .iter()
-                .map(|(owner, settings)| (owner.as_str().into(), settings.as_ref().into()))
-                .collect(),
-            unowned: unowned.into(),
+            by_owner: by_owner_name(settings),
+            unowned: (&settings.unowned).into(),
             defaults: defaults.into(),
+            weights: by_owner_name(weights),
         }
     }
 }
@@ -294,15 +316,23 @@ impl TryFrom<OwnedSettingsV1> for OwnedSettings {
     type Error = CodecError;
 
     fn try_from(stored: OwnedSettingsV1) -> Result<Self, CodecError> {
-        let by_owner = stored
-            .by_owner
-            .into_iter()
-            .map(|(owner, settings)| Ok((parse(owner)?, Box::new(settings.try_into()?))));
-
         Ok(Self {
-            by_owner: by_owner.collect::<Result<_, CodecError>>()?,
-            unowned: stored.unowned.try_into()?,
+            settings: read_owned(stored.by_owner, stored.unowned.try_into()?)?,
+            weights: read_owned(stored.weights, Weights::new())?,
             defaults: stored.defaults.try_into()?,
         })
     }
+}
+
+fn by_owner_name<'a, T, S: From<&'a T>>(owned: &'a Owned<T>) -> BTreeMap<String, S> {
+    owned.by_owner.iter().map(|(owner, values)| (owner.as_str().into(), S::from(&**values))).collect()
+}
+
+fn read_owned<S, T: TryFrom<S, Error = CodecError>>(
+    by_owner: BTreeMap<String, S>,
+    unowned: T,
+) -> Result<Owned<T>, CodecError> {
+    let by_owner =
+        by_owner.into_iter().map(|(owner, values)| Ok((parse(owner)?, Box::new(T::try_from(values)?))));
+    Ok(Owned { by_owner: by_owner.collect::<Result<_, CodecError>>()?, unowned })
 }

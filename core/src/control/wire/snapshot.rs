@@ -23,13 +23,13 @@ use super::{
     KIND_SNAPSHOT_DISABLED_SCHEDULES, KIND_SNAPSHOT_FIRING, KIND_SNAPSHOT_FORMATS,
     KIND_SNAPSHOT_FOUNDED_WITH, KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB,
     KIND_SNAPSHOT_KEEPS_DEAD_LETTERS, KIND_SNAPSHOT_KEPT_SETTINGS, KIND_SNAPSHOT_MEMBER,
-    KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_PUBLICATIONS_ONLY,
+    KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_OWNERS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_PUBLICATIONS_ONLY,
     KIND_SNAPSHOT_REPLACED_TOPICS, KIND_SNAPSHOT_REPLICA_HASH, KIND_SNAPSHOT_REQUESTS,
     KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_RESTORED_AT, KIND_SNAPSHOT_RESTORED_SAGAS,
     KIND_SNAPSHOT_REVOCATION, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE,
     KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
 };
-use super::{saga, service, tagged, topic};
+use super::{owners, saga, service, tagged, topic};
 use crate::access::Revocation;
 use crate::breaker::{Config, Record};
 use crate::codec::{CodecError, Envelope, FLAG_IGNORABLE, decode_body};
@@ -262,7 +262,7 @@ pub(super) fn write_parts(state: &State, out: &mut BytesMut) {
     for part in topic::snapshot_parts(state).chain(sagas).chain(schedule::snapshot_parts(state)) {
         part.write(nil, out);
     }
-    for part in access::snapshot_parts(state) {
+    for part in access::snapshot_parts(state).chain(owners::snapshot_parts(state)) {
         part.write(nil, out);
     }
     for (service, record) in &state.breakers {
@@ -444,6 +444,7 @@ pub(super) fn decode_part(machine: &mut Machine, envelope: &Envelope) -> Result<
             let (name, rule): (_, AccessRuleV1) = decode_body(&envelope.body)?;
             state.access.0.insert(name, rule.into());
         }
+        (KIND_SNAPSHOT_OWNERS, 1) => owners::decode_part(state, &envelope.body)?,
         (KIND_SNAPSHOT_REVOCATION, 1) => {
             let revocation = Revocation::from(decode_body::<RevocationV1>(&envelope.body)?);
             state.revocations.0.insert(revocation.key.clone(), Arc::new(revocation));

@@ -8,6 +8,7 @@ mod database;
 mod decisions;
 mod jobs;
 mod labels;
+mod owners;
 mod sagas;
 mod schedules;
 mod service_options;
@@ -505,7 +506,8 @@ fn commands_of_every_release_are_read() {
         .chain(topics::commands())
         .chain(labels::commands())
         .chain(strict::commands())
-        .chain(setting_owners::commands());
+        .chain(setting_owners::commands())
+        .chain(owners::commands());
     let all = all.chain(sagas::commands()).chain(schedules::commands()).chain(database::commands());
     let all = all.chain(access::commands()).chain([sagas::erasure(), sagas::start_with_end()]);
     let all = all.chain(waiting_sagas::commands()).chain([waiting_sagas::abort_request()]);
@@ -537,6 +539,7 @@ fn replies_of_every_release_are_read() {
         .chain(labels::replies())
         .chain(strict::replies())
         .chain(setting_owners::replies())
+        .chain(owners::replies())
         .chain(sagas::replies())
         .chain(waiting_sagas::replies())
         .chain(schedules::replies());

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use hub_core::control::{Command, Formats, HealthChange, Machine, Reply, ServiceUpdate, SettingsChange};
+use hub_core::control::{
+    Command, Formats, HealthChange, Machine, Reply, ServiceUpdate, SettingsChange, WeightChange,
+};
 use hub_core::port::{Entry, MemoryMachine as _};
 use hub_core::registry::Health;
 use hub_types::enums::SettingOwner;
@@ -36,7 +38,7 @@ fn settings(json: &str) -> ServiceSettings {
 fn manifest() -> Command {
     Command::UpdateService(Box::new(ServiceUpdate {
         change: SettingsChange::Replace(settings(SETTINGS)),
-        instances: vec![(instance_id(1), "http://world.example".into(), 7)],
+        instances: vec![(instance_id(1), "http://world.example".into(), WeightChange::Set(7))],
         label: Some("shop".into()),
         is_own_secret: true,
         if_revision: Some(0),

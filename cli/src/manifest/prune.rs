@@ -1,0 +1,110 @@
+//! What `--prune` removes, in the order in which it can be removed. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hub_core::access::RuleField;
+use message_hub_client::{Call, push_query};
+
+use super::author::operator_fields;
+use super::file::Manifest;
+use super::plan::{PlannedChange, ResourceKind, subscription_path, target};
+use super::registry::Registry;
+use crate::access::rule_path;
+
+/// What carries the label of the manifest, but is not in it.
+pub(super) fn deletions(manifest: &Manifest, registry: &Registry) -> Result<Vec<PlannedChange>, String> {
+    let Some(label) = &manifest.label else {
+        return Err("--prune needs a `label` in the file: it removes only what carries that label".to_owned());
+    };
+    let prune = |mut path: String| {
+        push_query(&mut path, "prune", label);
+        Call::delete(path)
+    };
+    let mut services: BTreeMap<_, _> = registry.services.iter().collect();
+    services
+        .retain(|name, service| service.label == manifest.label && !manifest.services.contains_key(*name));
+    let mut topics: BTreeMap<_, _> = registry.topics.iter().collect();
+    topics.retain(|name, topic| topic.label == manifest.label && !manifest.topics.contains(*name));
+
+    let declared = manifest
+        .services
+        .iter()
+        .flat_map(|(service, entry)| entry.subscriptions.keys().map(move |topic| (topic, service)));
+    let mut remaining: BTreeSet<_> = declared.collect();
+    let mut changes = Vec::new();
+    for (name, schedule) in &registry.schedules {
+        let declared = manifest.schedules.get(name);
+        if declared.is_none() && schedule.label == manifest.label {
+            if ["timing", "message"].into_iter().all(|field| schedule.ownership.is_operators(field)) {
+                return Err(set_by_operator(
+                    &format!("the schedule {name}"),
+                    &format!("schedules delete {name}"),
+                ));
+            }
+            let call = prune(format!("/api/v1/schedules/{name}"));
+            changes.push(PlannedChange::deletion(ResourceKind::Schedule, name, call));
+            continue;
+        }
+        let settings = declared.cloned().unwrap_or_else(|| schedule.settings());
+        let mut targets =
+            ["target_service", "topic"].into_iter().filter_map(|field| target(&settings, field));
+        if let Some(target) =
+            targets.find(|target| services.contains_key(target) || topics.contains_key(target))
+        {
+            return Err(format!("{target} cannot be pruned while the schedule {name} sends to it"));
+        }
+    }
+    for (topic, subscription) in registry.subscriptions() {
+        let service = &subscription.service;
+        // A service takes its subscriptions with it.
+        let is_managed = subscription.label == manifest.label || services.contains_key(service);
+        if !is_managed || remaining.contains(&(topic, service)) {
+            remaining.insert((topic, service));
+            continue;
+        }
+
+        if let Some(other) = subscription.label.as_ref().filter(|other| *other != label) {
+            return Err(format!(
+                "{service} cannot be pruned while the manifest {other} subscribes it to {topic}"
+            ));
+        }
+        let name = format!("{topic}/{service}");
+        if subscription.ownership.is_operators("subscribed") {
+            let command = format!("topics unsubscribe {topic} {service}");
+            return Err(set_by_operator(&format!("the subscription {name}"), &command));
+        }
+        let call = prune(subscription_path(topic, service));
+        changes.push(PlannedChange::deletion(ResourceKind::Subscription, name, call));
+    }
+    if let Some((topic, service)) = remaining.iter().find(|(topic, _)| topics.contains_key(topic)) {
+        return Err(format!("the topic {topic} cannot be pruned while {service} subscribes to it"));
+    }
+    for (name, service) in services {
+        // The hub refuses this if messages have arrived since, or if the service has changed.
+        let call =
+            prune(format!("/api/v1/services/{name}?drain=true")).if_match(Some(service.revision)).long();
+        changes.push(PlannedChange::deletion(ResourceKind::Service, name, call));
+    }
+    for name in topics.keys() {
+        let call = Call::delete(format!("/api/v1/topics/{name}"));
+        changes.push(PlannedChange::deletion(ResourceKind::Topic, name, call));
+    }
+    for (name, item) in &registry.access {
+        if item.rule.label == manifest.label && !manifest.access.contains_key(name) {
+            if operator_fields(item).any(|field| field != RuleField::Mode) {
+                return Err(set_by_operator(
+                    &format!("the access rule of {name}"),
+                    &format!("access delete {name}"),
+                ));
+            }
+            changes.push(PlannedChange::deletion(ResourceKind::Access, name, prune(rule_path(name))));
+        }
+    }
+    Ok(changes)
+}
+
+fn set_by_operator(what: &str, command: &str) -> String {
+    format!(
+        "{what} cannot be pruned, because an operator has set it, too. To remove it: message-hub {command}"
+    )
+}
