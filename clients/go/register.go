@@ -29,7 +29,7 @@ func (c *Client) Register(ctx context.Context, registration Registration) error 
 	if err != nil {
 		return notAccepted(err)
 	}
-	return c.changeService(ctx, c.service, http.MethodPost, "/services/register", body)
+	return c.change(ctx, http.MethodPost, "/services/register", body, slog.String("service", c.service))
 }
 
 // UpdateService changes only the given settings of a service, as the REST API names them. A nil value gives a
@@ -40,17 +40,18 @@ func (c *Client) UpdateService(ctx context.Context, name string, settings map[st
 	if err := checkName("the service's name", name); err != nil {
 		return notAccepted(err)
 	}
-	return c.changeService(ctx, name, http.MethodPatch, "/services/"+name, settings)
+	return c.change(ctx, http.MethodPatch, "/services/"+name, settings, slog.String("service", name))
 }
 
-func (c *Client) changeService(ctx context.Context, name, method, path string, body fields) error {
+// change makes a call, and logs the hub's warnings about its subject.
+func (c *Client) change(ctx context.Context, method, path string, body fields, subject slog.Attr) error {
 	var changed struct{ Warnings []string }
 	if err := c.Call(ctx, method, path, body, &changed); err != nil {
 		return err
 	}
 
 	for _, warning := range changed.Warnings {
-		slog.WarnContext(ctx, warning, "service", name)
+		slog.WarnContext(ctx, warning, subject)
 	}
 	return nil
 }

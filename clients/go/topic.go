@@ -2,6 +2,7 @@ package messagehub
 
 import (
 	"context"
+	"log/slog"
 	"net/http"
 	"time"
 )
@@ -26,7 +27,8 @@ func (c *Client) CreateTopic(ctx context.Context, topic string) error {
 	return c.Call(ctx, http.MethodPut, "/topics/"+topic, nil, nil)
 }
 
-// Subscribe subscribes the client's service to a topic, or replaces its filters.
+// Subscribe subscribes the client's service to a topic, or replaces its own filters. It logs a warning if a
+// manifest or an operator overrides one.
 func (c *Client) Subscribe(ctx context.Context, topic string, subscription Subscription) error {
 	if err := checkName("the topic", topic); err != nil {
 		return notAccepted(err)
@@ -42,5 +44,5 @@ func (c *Client) Subscribe(ctx context.Context, topic string, subscription Subsc
 	if !subscription.Since.IsZero() {
 		body["since"] = subscription.Since.UTC()
 	}
-	return c.Call(ctx, http.MethodPut, "/topics/"+topic+"/subscriptions/"+c.service, body, nil)
+	return c.change(ctx, http.MethodPut, "/topics/"+topic+"/subscriptions/"+c.service, body, slog.String("topic", topic))
 }

@@ -1,4 +1,4 @@
-"""What `register` and `update_service` do to the settings of a service, in every SDK."""
+"""What a worker's set-up and `update_service` do to the values of other owners, in every SDK."""
 
 import json
 from typing import get_type_hints
@@ -22,6 +22,12 @@ class Service:
 
     def update(self, **settings):
         return self._call("update", settings)
+
+    def subscribe_to_all_types(self):
+        return self._call("subscribe", {"message_types": ["*"]})
+
+    def set_schedule(self, **schedule):
+        return self._call("schedule", schedule)
 
     def read(self):
         return self.server.client("tester").call("GET", f"/services/{self.name}")
@@ -62,6 +68,28 @@ def test_a_registration_logs_one_warning_for_a_value_that_is_overridden(hub, wor
     assert "WARN" in line
     assert worker.name in line
     assert "`retry.max_retries` does not apply as given: an operator overrides it" in line
+
+
+@pytest.mark.extended
+def test_a_manifests_filter_and_time_survive_a_restart_which_logs_warnings(server, hub, worker, tmp_path):
+    name, topic = worker.name, f"{worker.name}-events"
+    message = {"sender_service": name, "target_service": name, "message_type": "tick", "content": 1}
+    manifest = {
+        "label": name,
+        "topics": [topic],
+        "services": {name: {"delivery": {"mode": "pull"}, "subscriptions": {topic: {"message_types": ["a"]}}}},
+        "schedules": {name: {"cron": "@yearly", "message": message}},
+    }
+    (tmp_path / "hub.yaml").write_text(json.dumps(manifest))
+    server.run("apply", "-f", tmp_path / "hub.yaml")
+
+    assert "`message_types` does not apply as given: a manifest" in worker.subscribe_to_all_types()
+    assert hub.call("GET", f"/topics/{topic}")["subscriptions"][0]["message_types"] == ["a"]
+
+    # Go sets schedules with `Call`.
+    if worker.variant != "go":
+        assert "`timing` does not apply as given" in worker.set_schedule(cron="@daily", message=message)
+        assert hub.call("GET", f"/schedules/{name}")["cron"] == "@yearly"
 
 
 def test_an_update_logs_the_warnings_of_the_hub(server, worker):

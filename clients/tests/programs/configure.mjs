@@ -1,4 +1,4 @@
-// Makes the call ACTION, `register` or `update`, with the SETTINGS of a SERVICE, like configure.py.
+// Makes the call ACTION, `register`, `subscribe`, `schedule` or `update`, with the SETTINGS of a SERVICE, like configure.py.
 
 import { Hub, NotAcceptedError } from "message-hub";
 
@@ -7,7 +7,10 @@ const settings = JSON.parse(SETTINGS);
 const logger = { warn: (text) => console.log("WARNING", text), error: console.error };
 
 try {
-  if (ACTION === "register") await new Hub({ service: SERVICE, logger }).register(settings);
+  const hub = new Hub({ service: SERVICE, logger });
+  if (ACTION === "register") await hub.register(settings);
+  else if (ACTION === "subscribe") await hub.subscribe(`${SERVICE}-events`, settings);
+  else if (ACTION === "schedule") await hub.setSchedule(SERVICE, settings);
   else await new Hub({ service: "operator", logger }).updateService(SERVICE, settings);
 } catch (error) {
   if (!(error instanceof NotAcceptedError)) throw error;

@@ -1,4 +1,4 @@
-"""Makes the call ACTION, `register` or `update`, with the SETTINGS of a SERVICE, like configure.mjs."""
+"""Makes the call ACTION, `register`, `subscribe`, `schedule` or `update`, with the SETTINGS of a SERVICE."""
 
 import asyncio
 import json
@@ -15,6 +15,10 @@ service, settings = os.environ["SERVICE"], json.loads(os.environ["SETTINGS"])
 def configure(client):
     if os.environ["ACTION"] == "register":
         return client(service).register(**settings)
+    if os.environ["ACTION"] == "subscribe":
+        return client(service).subscribe(f"{service}-events", **settings)
+    if os.environ["ACTION"] == "schedule":
+        return client(service).set_schedule(service, **settings)
     return client("operator").update_service(service, **settings)
 
 

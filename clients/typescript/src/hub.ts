@@ -154,7 +154,7 @@ export class Hub {
   }
 
   /**
-   * Subscribes this service to a topic, or replaces its filters.
+   * Subscribes this service to a topic, or replaces its own filters. Those of a manifest stand.
    *
    * With `since`, it also gets the stored publications from that time on that it has not had.
    */
@@ -162,7 +162,9 @@ export class Hub {
     topic: string,
     filters: Omit<Schemas["SubscriptionInput"], "since" | "dry_run"> & { since?: Date | string } = {},
   ): Promise<void> {
-    await this.call("PUT", path("topics", topic, "subscriptions", this.service), filters);
+    const target = path("topics", topic, "subscriptions", this.service);
+    const view = await this.call<Schemas["SubscriptionView"]>("PUT", target, filters);
+    this.#logWarnings(`subscription to ${topic}`, view);
   }
 
   /** Pulls this service's messages and runs their handlers. Resolves after the shutdown. */
@@ -258,7 +260,12 @@ export class Hub {
   /** Creates or replaces a schedule of this service. */
   async setSchedule(name: string, schedule: Schemas["ScheduleInput"]): Promise<Schemas["ScheduleView"]> {
     const message = { sender_service: this.service, ...schedule.message };
-    return this.call("PUT", path("schedules", name), { ...schedule, message });
+    const view = await this.call<Schemas["ScheduleView"]>("PUT", path("schedules", name), {
+      ...schedule,
+      message,
+    });
+    this.#logWarnings(`schedule ${name}`, view);
+    return view;
   }
 
   /** Makes any call below `/api/v1`. `Schemas` describes the bodies. */
@@ -287,8 +294,13 @@ export class Hub {
     return this.#transport.logger;
   }
 
-  #warnAboutSettings({ service, warnings = [] }: Schemas["RegisteredView"]): void {
-    for (const warning of warnings) this.logger.warn(`service ${service.name}: ${warning}`);
+  #warnAboutSettings(registered: Schemas["RegisteredView"]): void {
+    this.#logWarnings(`service ${registered.service.name}`, registered);
+  }
+
+  /** Logs what the hub says about a change, such as a value that a manifest overrides. */
+  #logWarnings(subject: string, { warnings = [] }: { warnings?: string[] }): void {
+    for (const warning of warnings) this.logger.warn(`${subject}: ${warning}`);
   }
 
   #post<T extends object>(

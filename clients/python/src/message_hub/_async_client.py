@@ -18,7 +18,7 @@ from ._errors import HubError
 from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import AsyncTransport
-from ._warnings import warn_about_settings
+from ._warnings import log_warnings, warn_about_settings
 from .types import (
     MessageInput,
     RegisteredView,
@@ -158,11 +158,12 @@ class AsyncHub:
         metadata: Mapping[str, Sequence[str]] | None = None,
         since: datetime | str | None = None,
     ) -> None:
-        """Subscribes this service to a topic, or replaces its filters.
+        """Subscribes this service to a topic, or replaces its own filters. Those of a manifest stand.
 
         With `since`, it also gets the stored publications from that time on that it has not had.
         """
-        await self._transport.run(_calls.subscribe(self.service, topic, message_types, metadata, since))
+        call = _calls.subscribe(self.service, topic, message_types, metadata, since)
+        log_warnings(f"subscription to {topic}", await self._transport.run(call))
 
     async def consume(
         self,
@@ -261,6 +262,7 @@ class AsyncHub:
     async def set_schedule(self, name: str, **schedule: Unpack[ScheduleInput]) -> ScheduleView:
         """Creates or replaces a schedule of this service. Its fields are those of the REST API."""
         view: ScheduleView = await self._transport.run(_calls.set_schedule(self.service, name, schedule))
+        log_warnings(f"schedule {name}", view)
         return view
 
     async def call(

@@ -19,7 +19,7 @@ from ._exits import run_consumer
 from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import Transport
-from ._warnings import warn_about_settings
+from ._warnings import log_warnings, warn_about_settings
 from .types import (
     MessageInput,
     RegisteredView,
@@ -164,11 +164,12 @@ class Hub:
         metadata: Mapping[str, Sequence[str]] | None = None,
         since: datetime | str | None = None,
     ) -> None:
-        """Subscribes this service to a topic, or replaces its filters.
+        """Subscribes this service to a topic, or replaces its own filters. Those of a manifest stand.
 
         With `since`, it also gets the stored publications from that time on that it has not had.
         """
-        self._transport.run(_calls.subscribe(self.service, topic, message_types, metadata, since))
+        call = _calls.subscribe(self.service, topic, message_types, metadata, since)
+        log_warnings(f"subscription to {topic}", self._transport.run(call))
 
     def consume(
         self,
@@ -275,6 +276,7 @@ class Hub:
     def set_schedule(self, name: str, **schedule: Unpack[ScheduleInput]) -> ScheduleView:
         """Creates or replaces a schedule of this service. Its fields are those of the REST API."""
         view: ScheduleView = self._transport.run(_calls.set_schedule(self.service, name, schedule))
+        log_warnings(f"schedule {name}", view)
         return view
 
     def call(self, method: str, path: str, body: object = None, *, idempotency_key: str | None = None) -> Any:

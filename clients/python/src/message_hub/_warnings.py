@@ -3,7 +3,7 @@
 import logging
 from functools import cache
 
-from .types import RegisteredView
+from .types import RegisteredView, ScheduleView, SubscriptionView
 
 logger = logging.getLogger("message_hub")
 
@@ -15,5 +15,10 @@ def warn_once(text: str) -> None:
 
 
 def warn_about_settings(registered: RegisteredView) -> None:
-    for warning in registered.get("warnings", []):
-        logger.warning("service %s: %s", registered["service"]["name"], warning)
+    log_warnings(f"service {registered['service']['name']}", registered)
+
+
+def log_warnings(subject: str, response: RegisteredView | ScheduleView | SubscriptionView) -> None:
+    """Logs what the hub says about a change, such as a value that a manifest overrides."""
+    for warning in response.get("warnings", []):
+        logger.warning("%s: %s", subject, warning)

@@ -1,4 +1,4 @@
-// Makes the call ACTION, register or update, with the SETTINGS of a SERVICE, like configure.py.
+// Makes the call ACTION, register, subscribe or update, with the SETTINGS of a SERVICE, like configure.py.
 package main
 
 import (
@@ -34,6 +34,10 @@ func main() {
 func configure(ctx context.Context, service string, settings map[string]any) error {
 	if os.Getenv("ACTION") == "register" {
 		return client(service).Register(ctx, messagehub.Registration{Pull: true, Settings: settings})
+	}
+	if os.Getenv("ACTION") == "subscribe" {
+		subscription := messagehub.Subscription{MessageTypes: []string{"*"}}
+		return client(service).Subscribe(ctx, service+"-events", subscription)
 	}
 	return client("operator").UpdateService(ctx, service, settings)
 }
