@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use hub_devtools::bench::{self, Harness, HarnessOptions};
 use hub_devtools::pluralize;
 use hub_storage::postgres::SetupError;
@@ -15,6 +16,7 @@ use super::arg_parsers::{self, Addresses};
 use super::args::OutputArgs;
 use super::bench_compare::{self, CompareArgs};
 use super::bench_job::{Command, Job, job};
+use super::dev_database::TemporaryCopy;
 use super::dev_settings::{database_url, for_nodes, ignored, warn_ignored};
 use super::{Exit, Failure, Output, dev, output};
 
@@ -199,10 +201,22 @@ async fn measure(
     }
     let built = unless_stopped(stop, Harness::build(options)).await.ok_or_else(stopped)?;
     let mut harness = built.map_err(to_failure)?;
+    let copy = if options.urls.is_empty() {
+        TemporaryCopy::of(harness.own_cluster().map_err(to_failure)?, &options.servers)?
+    } else {
+        None
+    };
     let report = unless_stopped(stop, run_job(&mut harness, job, waiting_sagas, &progress)).await;
     clean_up(&harness, options, &progress, report.is_none(), stop).await;
-    let JobReport { lines, document, lost } = report.unwrap_or_else(|| Err(stopped()))?;
-    unless_stopped(stop, harness.close()).await.ok_or_else(stopped)?.map_err(to_failure)?;
+    let report = report.unwrap_or_else(|| Err(stopped()));
+    if report.is_ok() {
+        unless_stopped(stop, harness.close()).await.ok_or_else(stopped)?.map_err(to_failure)?;
+    } else {
+        drop(harness);
+    }
+    let discarded = OptionFuture::from(copy.map(TemporaryCopy::discard)).await.transpose();
+    let JobReport { lines, document, lost } = report?;
+    discarded?;
     let rows: Vec<Vec<String>> = lines.into_iter().map(|(name, value)| vec![name, value]).collect();
     output.rows(&[], &rows, &document)?;
     if lost > 0 {

@@ -20,6 +20,7 @@ use tokio::task::JoinSet;
 
 use super::args::read_ca_file;
 use super::context_file::{Contexts, config_folder};
+use super::dev_database::TemporaryCopy;
 use super::dev_discovery::{DevHub, DiscoveryFiles};
 use super::dev_screen::StartupSummary;
 use super::dev_settings::{Variables, for_nodes, ignored, warn_ignored};
@@ -117,6 +118,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         started = DevCluster::start(&options) => started.map_err(Failure::failed)?,
         () = stop.recv() => return Ok(()),
     };
+    let copy = if cluster.is_temporary() { TemporaryCopy::of(&cluster, &options.environment)? } else { None };
     let client = cluster.client().map_err(Failure::failed)?;
     let view = client.send(Call::get("/api/v1/cluster")).await?.json::<ClusterView>()?;
 
@@ -135,7 +137,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     };
     let mut session = Session::new(cluster, demo, !args.no_restart, &client, view)?;
     session.watch(&mut stop).await?;
-    session.shutdown(&mut stop).await
+    session.shutdown(&mut stop).await?;
+    match copy {
+        Some(copy) => copy.discard().await,
+        None => Ok(()),
+    }
 }
 
 /// The URLs of the nodes, and a token with all scopes.

@@ -26,6 +26,7 @@ mod daemon;
 mod dead_letters;
 mod definition;
 mod dev;
+mod dev_database;
 mod dev_discovery;
 mod dev_screen;
 mod dev_settings;

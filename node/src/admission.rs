@@ -28,6 +28,7 @@ use crate::config::HostPort;
 use crate::context::NodeContext;
 use crate::data_folder::{DataFolder, IdentityWriter, PromiseStore};
 use crate::error::CodedError;
+use crate::founding::{self, Founding};
 use crate::groups::{Groups, MessageGroup};
 use crate::identity::Identity;
 use crate::startup_server::StartupServer;
@@ -82,6 +83,12 @@ impl Membership {
     }
 }
 
+/// How a node without a cluster gets one.
+enum Entry {
+    Joined(Joined),
+    Founds(Founding),
+}
+
 /// Makes this node a member of a cluster. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Admission {
@@ -108,7 +115,7 @@ impl Admission {
     /// or forms.
     ///
     /// # Errors
-    /// The node is not admitted, or no other node answers.
+    /// The node is not admitted, no other node answers, or the database belongs to another cluster.
     pub(crate) async fn resolve_identity(
         &self,
         folder: &mut DataFolder,
@@ -131,12 +138,16 @@ impl Admission {
             let (nodes, foreign_cluster) = self.confirm_membership(&request).await?;
             return Ok(Membership { identity, nodes, foreign_cluster });
         }
+        folder.discard_unfinished_takeover()?;
         // A node that is told to join forms no cluster, so it does not wait for a majority of `raft.expect`.
         let raft = &self.context.config.raft;
         let identity = identity.forming(if raft.join.is_empty() { raft.expect } else { 0 });
         let (identity, nodes) = match self.bootstrap(&request, &listeners.raft, folder, startup).await? {
-            BootstrapOutcome::InitCluster => (identity.as_founder(self.context.random()), NodeAddrs::new()),
-            BootstrapOutcome::Joined(joined) => {
+            Entry::Founds(Founding::New) => (identity.as_founder(self.context.random()), NodeAddrs::new()),
+            Entry::Founds(Founding::TakeOver(predecessor)) => {
+                (Box::pin(predecessor.take_over(&self.context, folder, &identity)).await?, NodeAddrs::new())
+            }
+            Entry::Joined(joined) => {
                 info!(node = joined.node.0, "this node was admitted to the cluster");
                 (identity.admitted(joined.cluster, joined.node, joined.generation), joined.nodes)
             }
@@ -152,7 +163,7 @@ impl Admission {
         listener: &TcpListener,
         folder: &DataFolder,
         startup: &StartupServer,
-    ) -> Result<BootstrapOutcome, CodedError> {
+    ) -> Result<Entry, CodedError> {
         let address = listener.local_addr().map_err(|error| {
             CodedError::new(code::IO, "the address of the listener is not known").with_source(error)
         })?;
@@ -168,9 +179,24 @@ impl Admission {
         let env = NodeEnv { invitations: waiting.invitations(), promises, startup: startup.clone() };
         let clock = &*self.context.clock;
         let bootstrapper = Bootstrapper { client: &*self.client, env: &env, request, clock, listen: address };
-        let entry = bootstrapper.run(&self.context.config.raft).await;
+        let entry = self.find_entry(&bootstrapper, &env).await;
         waiting.shutdown().await;
         entry
+    }
+
+    async fn find_entry(&self, bootstrapper: &Bootstrapper<'_>, env: &NodeEnv) -> Result<Entry, CodedError> {
+        loop {
+            if let BootstrapOutcome::Joined(joined) = bootstrapper.run(&self.context.config.raft).await? {
+                return Ok(Entry::Joined(joined));
+            }
+            // While this node waits for its database, a cluster that expects it may come back.
+            let mut invitations = env.invitations.clone();
+            let is_invited = async { invitations.wait_for(Option::is_some).await.is_ok() };
+            tokio::select! {
+                decided = Box::pin(founding::decide(&self.context, &env.startup)) => return decided.map(Entry::Founds),
+                true = is_invited => {}
+            }
+        }
     }
 
     /// Talks to nodes before this one belongs to their cluster.

@@ -15,6 +15,7 @@ pub mod data_folder;
 pub mod database;
 pub mod doctor;
 pub mod error;
+mod founding;
 mod groups;
 mod history;
 pub mod identity;

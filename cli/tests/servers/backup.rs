@@ -153,22 +153,20 @@ async fn a_restore_from_the_database_needs_a_silent_cluster_and_one_of_its_keys(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_node_and_an_older_backup_name_the_copy_and_leave_it_alone() -> anyhow::Result<()> {
+async fn an_older_backup_names_the_copy_and_leaves_it_alone() -> anyhow::Result<()> {
     let lost = LostCluster::new().await?;
     lost.database.sql(FALL_SILENT).await?;
     restore(&File::open(lost.folder.path().join("hub.backup"))?, &lost.folder.path().join("older")).await?;
 
-    for name in ["empty", "older"] {
-        let mut node = lost.start(name).await?;
-        lost.wait_for_overview(&node, "backup restore --from-database", true).await?;
-        ensure!(!lost.has_target(&node).await?, "{name}");
+    let mut node = lost.start("older").await?;
+    lost.wait_for_overview(&node, "backup restore --from-database", true).await?;
+    ensure!(!lost.has_target(&node).await?);
 
-        let mut doctor = User { home: lost.folder.path(), url: &node.url }.command("doctor --data");
-        doctor.arg(name).env("DATABASE_URL", lost.database.url()).env("SECRET_KEY", KEY);
-        let findings = String::from_utf8(doctor.output().await?.stdout)?;
-        ensure!(findings.contains("--from-database"), "{name}: {findings}");
-        node.stop().await;
-    }
+    let mut doctor = User { home: lost.folder.path(), url: &node.url }.command("doctor --data older");
+    doctor.env("DATABASE_URL", lost.database.url()).env("SECRET_KEY", KEY);
+    let findings = String::from_utf8(doctor.output().await?.stdout)?;
+    ensure!(findings.contains("--from-database"), "{findings}");
+    node.stop().await;
 
     lost.restore("new", &[("auth.secret_key", KEY)]).await??;
     let mut node = lost.start("new").await?;
@@ -192,4 +190,120 @@ async fn resuming_an_older_backup_overwrites_the_copy_and_fences_its_cluster() -
     lost.wait_for_rows("control_records", 0).await?;
     node.stop().await;
     Ok(())
+}
+
+/// A node with an empty folder watches the copy for some seconds.
+mod extended {
+    use hub_core::port::{Clock as _, CopySource};
+    use hub_node::data_folder::DataFolder;
+    use hub_node::identity::Identity;
+    use hub_node::store_kind::StoreKind;
+    use hub_storage::postgres::Takeover;
+    use secrecy::SecretString;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::support::DEADLINE;
+
+    impl LostCluster {
+        async fn silent() -> anyhow::Result<Self> {
+            let lost = Self::new().await?;
+            lost.database.sql(FALL_SILENT).await?;
+            Ok(lost)
+        }
+
+        /// Returns why a node with an empty folder stops.
+        async fn refusal(&self, name: &str, url: &str, key: &str) -> anyhow::Result<String> {
+            let settings = [("postgres.url", url), ("auth.secret_key", key)];
+            let error = start_expecting_error(&self.folder.path().join(name), &settings).await?;
+            ensure!(error.code == code::FOREIGN_CONTROL_STATE, "{}", error.render());
+            Ok(error.detail)
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_empty_node_beside_a_single_one_that_runs_stops() -> anyhow::Result<()> {
+        let lost = LostCluster::new().await?;
+        let mut node = lost.start("old").await?;
+
+        let refusal = lost.refusal("stray", lost.database.url(), KEY).await?;
+
+        ensure!(refusal.contains("still runs"), "{refusal}");
+        lost.http.send_and_await_delivery(&node.url, "target", 1).await?;
+        node.stop().await;
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn of_two_replacements_at_once_one_takes_over_and_the_other_stops() -> anyhow::Result<()> {
+        let lost = LostCluster::silent().await?;
+
+        let ((Ok(mut node), Err(error)) | (Err(error), Ok(mut node))) =
+            tokio::join!(lost.start("a"), lost.start("b"))
+        else {
+            anyhow::bail!("both have started, or neither");
+        };
+
+        ensure!(error.downcast::<CodedError>()?.code == code::FOREIGN_CONTROL_STATE);
+        lost.http.send_and_await_delivery(&node.url, "target", 1).await?;
+        node.stop().await;
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_takeover_that_has_died_after_its_claim_is_repeated_with_the_same_folder() -> anyhow::Result<()>
+    {
+        let lost = LostCluster::silent().await?;
+        let takeover = Takeover::new(SecretString::from(lost.database.url()))?;
+        let deadline = HubClock::default().instant() + DEADLINE;
+        let copy = takeover.read(deadline).await?;
+        takeover.claim(&copy, CopySource { cluster: Uuid::max(), ..copy.header.source }, deadline).await?;
+        lost.wait_for_rows("replaced_clusters", 1).await?;
+        lost.database.sql(FALL_SILENT).await?;
+
+        // The folder has a group `control`, but still the identity of a node without a cluster.
+        DataFolder::open(&lost.folder.path().join("old"))?.save(Identity::joiner(1, StoreKind::Database))?;
+
+        let mut node = lost.start("old").await?;
+        lost.http.send_and_await_delivery(&node.url, "target", 1).await?;
+        lost.wait_for_rows("replaced_clusters", 2).await?;
+        node.stop().await;
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_empty_node_stops_on_a_copy_of_the_database_until_an_operator_gives_up_the_state()
+    -> anyhow::Result<()> {
+        let lost = LostCluster::silent().await?;
+        let (other, name) = (Namespace::on_shared(Kind::Postgres).await?, lost.database.name());
+        other.sql(&format!("CREATE DATABASE {name}_staging TEMPLATE {name}")).await?;
+        let url = format!("{}_staging", lost.database.url());
+
+        let refusal = lost.refusal("staging", &url, KEY).await?;
+        ensure!(refusal.contains("the database is a copy"), "{refusal}");
+
+        let (_, id) = refusal.rsplit_once("ACCEPT_DATABASE=").context("the error names no id")?;
+        let settings =
+            [("postgres.url", url.as_str()), ("auth.secret_key", KEY), ("postgres.accept_database", id)];
+        let mut node = TestNode::start(&lost.folder.path().join("staging"), &settings).await?;
+        node.ready(&lost.http).await?;
+        ensure!(!lost.has_target(&node).await?);
+        node.stop().await;
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_node_with_another_key_stops_and_its_folder_takes_a_restore() -> anyhow::Result<()> {
+        let lost = LostCluster::silent().await?;
+
+        let refusal =
+            lost.refusal("new", lost.database.url(), "another key, which is long enough as well").await?;
+        ensure!(refusal.contains("another key"), "{refusal}");
+
+        lost.restore("new", &[("auth.secret_key", KEY)]).await??;
+        let mut node = lost.start("new").await?;
+        ensure!(lost.has_target(&node).await?);
+        node.stop().await;
+        Ok(())
+    }
 }

@@ -8,6 +8,17 @@ use crate::support::bench::report;
 mod extended {
     use super::*;
 
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_database_can_be_measured_again() -> anyhow::Result<()> {
+        let place = Namespace::on_shared(Kind::Postgres).await?;
+        let short = ["messages", "--nodes", "1", "--clients", "8", "--duration", "1s", "--warm-up", "0s"];
+        for _ in 0..2 {
+            let (exit, report) = report(&[&short[..], &["--database-url", place.url()]].concat())?;
+            assert_eq!(exit, Some(0), "{report}");
+        }
+        Ok(())
+    }
+
     /// With the messages in a database, there is no group `messages`: the leader of `control` is killed.
     #[tokio::test(flavor = "multi_thread")]
     async fn messages_in_a_database_are_watched_while_the_leader_of_control_dies() -> anyhow::Result<()> {

@@ -156,8 +156,10 @@ async fn a_database_that_is_down_is_waited_for_and_missed() -> anyhow::Result<()
     let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Postgres).await?;
     let url = server.url();
-    server.stop().await?;
     let mut node = TestNode::start(&folder.path().join("1"), &[("postgres.url", &url)]).await?;
+    node.stop().await;
+    server.stop().await?;
+    node.restart().await?;
     let (status, text) = readiness(&http, &node).await?;
     ensure!(
         status == StatusCode::SERVICE_UNAVAILABLE && text.contains("waiting for PostgreSQL"),
@@ -322,6 +324,7 @@ async fn a_broker_carries_what_the_database_keeps() -> anyhow::Result<()> {
     stop_all(&mut nodes).await;
 
     let wrong = amqp.replacen(":message_hub@", ":hunter2@", 1);
+    let url = database_url().await?;
     let settings = [("postgres.url", url.as_str()), ("rabbitmq.url", &wrong)];
     let login = start_expecting_error(&folder.path().join("9"), &settings).await?;
     ensure!(login.code == code::BROKER_LOGIN && !login.render().contains("hunter2"), "{}", login.render());

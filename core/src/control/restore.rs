@@ -1,5 +1,5 @@
 //! A control state that was restored from a backup: a new cluster of one node, which calls no service until
-//! an operator resumes it.
+//! an operator resumes it. A node that takes the place of a lost one gets its state without that hold.
 
 use std::sync::Arc;
 
@@ -30,11 +30,9 @@ pub struct RestoreParams {
 
 impl Machine {
     /// Makes the state the first of a new cluster, and returns the id of its only node. The old nodes are no
-    /// longer members, so nothing calls them. Transactions that were open stay paused even after the cluster
-    /// is resumed: their participants may have received a decision that this state does not contain. Once an
-    /// operator resumes the transactions, too, the hub asks them.
+    /// longer members, so nothing calls them. All work goes on, so the state must know all that they did.
     #[must_use]
-    pub fn restored(mut self, restore: &RestoreParams) -> (Self, NodeId) {
+    pub fn taken_over(mut self, cluster: u128, incarnation: u128) -> (Self, NodeId) {
         let state = &mut self.state;
         for node in state.members.keys().copied().collect::<Vec<_>>() {
             // The node is a member, so this cannot fail.
@@ -43,7 +41,7 @@ impl Machine {
         let id = NodeId(state.last_node.0.saturating_add(1));
         let member = Member {
             id,
-            incarnation: restore.incarnation,
+            incarnation,
             raft_addr: "".into(),
             rest_url: "".into(),
             version: "".into(),
@@ -53,17 +51,28 @@ impl Machine {
         state.members.insert(id, member);
         state.last_node = id;
         state.origins = state.origins.iter().copied().chain(state.cluster).collect();
-        state.cluster = Some(restore.cluster);
+        state.cluster = Some(cluster);
+        (self, id)
+    }
+
+    /// Like [`taken_over`](Self::taken_over), for a state that may be outdated: the cluster is on hold.
+    /// Transactions that were open stay paused even after the cluster is resumed: their participants may have
+    /// received a decision that this state does not contain. Once an operator resumes the transactions, too,
+    /// the hub asks them.
+    #[must_use]
+    pub fn restored(self, restore: &RestoreParams) -> (Self, NodeId) {
+        let (mut machine, id) = self.taken_over(restore.cluster, restore.incarnation);
+        let state = &mut machine.state;
         state.restore_hold = Some(RestoreHold { backup_at: restore.backup_at });
-        // The new disk may be smaller, and the backup may have been restored for the sake of its history.
-        state.limits_history_by_default = false;
+        // Nothing is deleted during the hold, so an operator can still set another limit.
+        state.limits_history_by_default = true;
         jobs::mark_restored(state);
         state.sagas.mark_restored(state.clock);
         if state.transactions.open() > 0 {
             let since = state.clock;
             state.transactions.pause.get_or_insert_with(|| Pause { by: Arc::from("restore"), since });
         }
-        (self, id)
+        (machine, id)
     }
 
     /// Like [`restored`](Self::restored), for a state that knows all that its sagas have done. They continue
@@ -150,6 +159,29 @@ mod tests {
         let (again, _) = new.restored(&RestoreParams { cluster: 10, ..RESTORE });
         assert_eq!(again.state().origins.to_vec(), [5, 9]);
         assert!(again.state().has_issued(before));
+    }
+
+    #[test]
+    fn a_takeover_replaces_the_member_and_pauses_nothing() {
+        let mut old = Machine::default();
+        apply(&mut old, 1, Command::InitCluster { cluster: 5 });
+        apply(&mut old, 2, admit(Some(NodeId(1)), 11));
+        let open = begin(&mut old, 3);
+
+        let (new, node) = old.taken_over(9, 77);
+
+        let state = new.state();
+        assert_eq!(state.members.keys().copied().collect::<Vec<_>>(), [node]);
+        assert_eq!((node, state.cluster, state.restore_hold), (NodeId(2), Some(9), None));
+        assert!(state.has_issued(open) && !state.transactions_paused());
+        assert_eq!(control(&new), Ok(()));
+    }
+
+    #[test]
+    fn a_takeover_does_not_resume_a_restored_cluster() {
+        let (restored, _) = Machine::default().restored(&RESTORE);
+
+        assert!(restored.taken_over(10, 78).0.state().restore_hold.is_some());
     }
 
     #[test]

@@ -112,7 +112,7 @@ pub struct State {
     #[serde(default)]
     pub keeps_dead_letters: bool,
     /// Whether history has a byte limit although no operator has set one. That is so only in a cluster that
-    /// was founded with [`Formats::V0_4`] or newer, and never restored.
+    /// was founded with [`Formats::V0_4`] or newer, or restored. A restore before version 0.7 unset it.
     #[serde(default)]
     pub limits_history_by_default: bool,
     /// The formats with which the cluster was founded, for defaults that an upgrade must not change. Recorded

@@ -1,6 +1,6 @@
 //! The size of the database above which history is deleted.
 
-use crate::control::State;
+use crate::control::{Formats, State};
 
 /// The most space that is left for the write-ahead log, the end of the Raft log, and what arrives between two
 /// checks.
@@ -42,10 +42,12 @@ pub enum HistoryLimit {
 impl HistoryLimit {
     /// The limit that applies in this cluster, with or without a setting.
     #[must_use]
-    pub const fn effective(setting: Option<Self>, state: &State) -> Self {
+    pub fn effective(setting: Option<Self>, state: &State) -> Self {
+        // An earlier version has restored it without a limit.
+        let was_restored = !state.origins.is_empty() && state.formats >= Formats::V0_7;
         match setting {
             Some(limit) => limit,
-            None if state.limits_history_by_default => Self::Auto,
+            None if state.limits_history_by_default || was_restored => Self::Auto,
             None => Self::Unlimited,
         }
     }
@@ -76,6 +78,8 @@ impl HistoryLimit {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::control::{Machine, RestoreParams};
+    use crate::time::Timestamp;
 
     const GIB: u64 = 1 << 30;
 
@@ -86,6 +90,29 @@ mod tests {
                 available_bytes: available * GIB,
             })
             .map(Some)
+    }
+
+    #[test]
+    fn a_restored_cluster_has_a_limit_unless_an_operator_turns_it_off() {
+        let restore = RestoreParams { cluster: 9, incarnation: 9, backup_at: Timestamp::EPOCH };
+        let (restored, _) = Machine::default().restored(&restore);
+
+        assert_eq!(HistoryLimit::effective(None, restored.state()), HistoryLimit::Auto);
+        assert_eq!(
+            HistoryLimit::effective(Some(HistoryLimit::Unlimited), restored.state()),
+            HistoryLimit::Unlimited
+        );
+    }
+
+    #[test]
+    fn a_cluster_that_an_earlier_version_restored_gets_a_limit_once_the_upgrade_is_finished() {
+        let limit = |formats, origins: &[u128]| {
+            HistoryLimit::effective(None, &State { formats, origins: origins.into(), ..State::default() })
+        };
+
+        assert_eq!(limit(Formats::V0_6, &[5]), HistoryLimit::Unlimited);
+        assert_eq!(limit(Formats::V0_7, &[5]), HistoryLimit::Auto);
+        assert_eq!(limit(Formats::V0_7, &[]), HistoryLimit::Unlimited, "it was only upgraded");
     }
 
     #[test]

@@ -60,7 +60,7 @@ def test_a_confined_container_delivers_and_keeps_its_messages(image: str) -> Non
         assert [message["target_service"] for message in json.loads(listed)["items"]] == ["receiver"]
 
 
-def test_the_flags_of_the_design_guide_deliver_and_a_lost_registry_is_reported(image: str) -> None:
+def test_the_flags_of_the_design_guide_deliver_and_a_new_container_has_the_services(image: str) -> None:
     with removed_after("container") as containers:
 
         def backend(*arguments: str) -> str:
@@ -92,10 +92,15 @@ def test_the_flags_of_the_design_guide_deliver_and_a_lost_registry_is_reported(i
         await_true("all backends answer", uses_all_backends, seconds=300, state=lambda: log(first))
         deliver_through([url], token(first), gateway(first))
         run("docker", "stop", "-t", "40", first)
-        assert "the registry is empty" not in log(first)
+        took_over = "goes on with the control state in the database"
+        assert took_over not in log(first)
 
         containers.append(second := container(*flags, image))
-        await_true("it warns", lambda: "the registry is empty" in log(second), state=lambda: log(second))
+        ready = f"{address(second, 8000)}/readyz"
+        await_true("it is ready", lambda: passes(ready), state=lambda: log(second))
+        assert took_over in log(second)
+        hub = ("docker", "exec", "-e", f"MESSAGE_HUB_TOKEN={token(second)}", second, "message-hub")
+        assert json.loads(run(*hub, "services", "get", "receiver", "-o", "json"))["name"] == "receiver"
 
 
 def test_any_user_may_run_it_on_a_volume_of_its_own(image: str) -> None:

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hub_core::control::Machine;
 use hub_core::error::code;
+use hub_core::id::NodeId;
 use hub_core::port::{Clock, CopySource, Group, StateMachine as _};
 use hub_raft::{MemoryOptions, mark_at};
 use hub_storage::ServerUrl;
@@ -16,12 +17,13 @@ use super::restore::{NewCluster, Restored, ensure_empty, init_log};
 use super::unpack::make_sole_member;
 use crate::auth::copy_keys;
 use crate::config::Config;
+use crate::data_folder::DataFolder;
 use crate::database::coded_error;
 use crate::error::CodedError;
 use crate::store_kind::StoreKind;
 
 /// The copy can have some hundred megabytes.
-const TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const COPY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Whether a database has every write of the old cluster. Only an operator can know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,30 +57,43 @@ pub async fn restore_from_database(
 ) -> Result<Restored, CodedError> {
     ensure_empty(data)?;
     let takeover = Takeover::new(url).map_err(coded_error)?;
-    let copy = takeover.read(clock.instant() + TIMEOUT).await?;
-    let old = decrypt(&copy, config)?;
+    let copy = takeover.read(clock.instant() + COPY_TIMEOUT).await?;
+    let old = decrypt_copy(&copy, config)?;
 
     let source = copy.header.source;
     let generation = source.generation + 1;
     let new = NewCluster::begin(data, generation, StoreKind::Database, Some(copy.database))?;
     let restore = new.params(old.state().clock);
 
-    let dir = new.folder.path().join(Group::Control.as_str()).join("snapshot");
-    let (mut machine, view) = MemoryOptions { dir }.build::<Machine>()?;
-    let node = machine.change(|_| match history {
+    let (machine, node) = match history {
         DatabaseHistory::Complete => old.restored_without_loss(&restore),
         DatabaseHistory::MayLackWrites => old.restored(&restore),
-    });
-    make_sole_member(&mut machine, &mark_at(source.term, source.revision), node).await?;
-    init_log(&new.folder, Group::Control, machine.applied(), node).await?;
+    };
+    let state = machine.state().clone();
+    write_control(&new.folder, machine, node, source).await?;
 
     // The new node must not be able to start while the old ones still can.
     let claimed = CopySource { cluster: Uuid::from_u128(new.cluster), generation, ..source };
-    takeover.claim(&copy, claimed, clock.instant() + TIMEOUT).await?;
-    new.finish(node, &view.view())
+    takeover.claim(&copy, claimed, clock.instant() + COPY_TIMEOUT).await?;
+    new.finish(node, &state)
 }
 
-fn decrypt(copy: &StoredCopy, config: &Config) -> Result<Machine, CodedError> {
+/// Creates the group `control` with a state that comes from `source`, and with `node` as its only voter.
+pub(crate) async fn write_control(
+    folder: &DataFolder,
+    state: Machine,
+    node: NodeId,
+    source: CopySource,
+) -> Result<(), CodedError> {
+    let dir = folder.path().join(Group::Control.as_str()).join("snapshot");
+    let (mut machine, _view) = MemoryOptions { dir }.build::<Machine>()?;
+    machine.change(|_| (state, ()));
+    make_sole_member(&mut machine, &mark_at(source.term, source.revision), node).await?;
+    init_log(folder, Group::Control, machine.applied(), node).await
+}
+
+/// Reads the copy with one of the keys in `config`.
+pub(crate) fn decrypt_copy(copy: &StoredCopy, config: &Config) -> Result<Machine, CodedError> {
     let refused = |detail: &str| CodedError::new(code::NO_RESTORE_FROM_DATABASE, detail);
 
     let keys = copy_keys(config)?;

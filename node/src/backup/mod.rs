@@ -11,6 +11,7 @@ mod unpack;
 mod verify;
 
 pub use format::{DatabasePosition, Decoder, FormatError, GroupName, Header, Item, Part};
+pub(crate) use from_database::{COPY_TIMEOUT, decrypt_copy, write_control};
 pub use from_database::{DatabaseHistory, restore_from_database};
 pub use restore::{Restored, restore};
 pub use source::{BackupPorts, BackupSource};

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::file::check;
 use super::format::Header;
 use super::unpack::unpack;
-use crate::data_folder::{DataFolder, first_entry};
+use crate::data_folder::{DataFolder, first_entry, has_only_failed_start};
 use crate::error::CodedError;
 use crate::identity::Identity;
 use crate::store_kind::StoreKind;
@@ -125,6 +125,7 @@ pub(super) fn ensure_empty(data: &Path) -> Result<(), CodedError> {
     };
     match first_entry(data).map_err(failed)? {
         None => Ok(()),
+        Some(_) if has_only_failed_start(data).map_err(failed)? => Ok(()),
         Some(name) if name == "identity.json" => {
             let detail = format!("{} already belongs to a node", data.display());
             Err(CodedError::new(code::FOLDER_NOT_EMPTY, detail))

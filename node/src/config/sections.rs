@@ -210,8 +210,8 @@ settings! {
         /// How long ended messages are kept, except dead letters.
         retention: Duration = reload "7d",
         /// Built-in store: while its data is larger than this, the oldest ended messages go early. `auto`:
-        /// two fifths of the smallest disk. 0: no limit. Empty: `auto` in a new cluster, no limit in one that
-        /// was upgraded from 0.3 or restored.
+        /// two fifths of the smallest disk. 0: no limit. Empty: `auto`, but no limit in a cluster that was
+        /// upgraded from 0.3.
         retention_bytes: Option<HistoryLimit> = reload "",
         /// Built-in store: how long the idempotency key of a message is remembered; 5m to 24h.
         key_retention: Duration = reload "24h",

@@ -171,6 +171,27 @@ impl DataFolder {
         self.path.join(group.as_str()).is_dir()
     }
 
+    /// Deletes the group `control` if the node has no id yet. It is then left from a takeover that was
+    /// interrupted, and the database still has all of it.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub(crate) fn discard_unfinished_takeover(&self) -> Result<(), CodedError> {
+        if self.has_member() || !self.has_group(Group::Control) {
+            return Ok(());
+        }
+        let path = self.path.join(Group::Control.as_str());
+        fs::remove_dir_all(&path).and_then(|()| sync_folder(&self.path)).map_err(|error| {
+            CodedError::new(Code::of_io(&error), format!("cannot delete {}", path.display()))
+                .with_source(error)
+        })
+    }
+
+    /// Whether its node has founded or joined a cluster.
+    pub(crate) fn has_member(&self) -> bool {
+        self.identity().is_some_and(|identity| identity.cluster.is_some())
+    }
+
     /// Moves the data of one group into `set-aside-…`, and creates new, empty ones.
     ///
     /// # Errors
@@ -358,6 +379,23 @@ pub fn first_entry(path: &Path) -> io::Result<Option<OsString>> {
         }
     }
     Ok(None)
+}
+
+/// Whether the folder has only the files of a node that has neither founded nor joined a cluster.
+///
+/// # Errors
+/// It cannot be read.
+pub(crate) fn has_only_failed_start(path: &Path) -> io::Result<bool> {
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let is_own_file = entry.file_type()?.is_file() && name.to_str().is_some_and(is_hub_entry);
+        if !is_own_file && name != "lost+found" {
+            return Ok(false);
+        }
+    }
+    let identity = read_json::<Identity>(&path.join(IDENTITY_FILE));
+    Ok(matches!(identity, Ok(Some(Identity { cluster: None, .. }))))
 }
 
 /// Checks that a data folder that does not exist yet can be created. Returns the folder in which it would be

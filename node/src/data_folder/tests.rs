@@ -157,3 +157,33 @@ fn the_root_of_a_new_volume_is_empty() {
     fs::write(folder.path().join(IDENTITY_FILE), b"{}").unwrap();
     assert_eq!(first_entry(folder.path()).unwrap().unwrap(), IDENTITY_FILE);
 }
+
+#[test]
+fn only_a_node_without_a_cluster_loses_the_group_control() {
+    let fresh = Identity::joiner(7, StoreKind::Database);
+    for (identity, is_kept) in [(fresh.as_founder(3), true), (fresh, false)] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut open = DataFolder::open(folder.path()).unwrap();
+        open.save(identity).unwrap();
+        open.create_folders().unwrap();
+
+        open.discard_unfinished_takeover().unwrap();
+
+        assert_eq!(open.has_group(Group::Control), is_kept);
+    }
+}
+
+#[test]
+fn a_failed_start_is_told_from_a_member_and_from_other_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut open = DataFolder::open(folder.path()).unwrap();
+    let fresh = Identity::joiner(7, StoreKind::Database);
+    let is_failed_start = || has_only_failed_start(folder.path()).unwrap();
+
+    open.save(fresh.as_founder(3)).unwrap();
+    assert!(!is_failed_start());
+    open.save(fresh).unwrap();
+    assert!(is_failed_start());
+    fs::write(folder.path().join("notes.txt"), "").unwrap();
+    assert!(!is_failed_start());
+}

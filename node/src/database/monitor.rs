@@ -3,7 +3,7 @@
 //! the database's clock can.
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hub_core::error::code;
 use hub_core::port::{Check, CheckStatus, Clock as _, MessageStore as _, StoreError};
@@ -113,10 +113,13 @@ pub(crate) struct Database {
     status: watch::Sender<DatabaseStatus>,
     /// Whether this start creates the cluster, and with it an empty registry.
     is_new_cluster: bool,
+    /// Whether it is brought up to date only once the node has a cluster.
+    is_deferred: bool,
 }
 
 impl Database {
-    /// Brings the database up to date, if one is configured and answers at once.
+    /// Brings the database up to date, if one is configured and answers at once. A node that may found a
+    /// cluster leaves existing tables as they are until [`Self::for_node`]: they may be another cluster's.
     ///
     /// # Errors
     /// The database permanently rejects this hub, with a code. If it does not answer, [`Self::monitor`] waits
@@ -135,23 +138,52 @@ impl Database {
             id: Arc::clone(&context.database_id),
             version: None,
             is_new_cluster: false,
+            is_deferred: false,
             status: watch::Sender::new(DatabaseStatus::Connecting("it was not asked yet".to_owned())),
         };
-        match database.prepare(STARTUP_TIMEOUT).await {
-            Ok(version) => database.version = Some(version),
-            Err(PrepareError::Permanent(error)) => return Err(error),
-            Err(PrepareError::Transient(error)) => {
-                warn!(reason = %error, "waiting for the database; until it answers, this node is not ready");
-                database.set_status(DatabaseStatus::Connecting(error.to_string()));
+        if !folder.has_member() && context.config.raft.join.is_empty() {
+            let found = database.identify(database.clock.instant() + STARTUP_TIMEOUT).await;
+            let found = database.unless_unavailable(found)?;
+            if let Some(id) = found.and_then(|found| found.id) {
+                // The first id found is kept.
+                let _first = database.id.set(id.as_u128());
             }
+            database.is_deferred = found.is_none_or(|found| found.id.is_some());
+        }
+        if !database.is_deferred {
+            database.prepare_at_start().await?;
         }
         Ok(Some(database))
     }
 
-    pub(crate) fn for_node(self, identity: &Identity) -> Self {
-        Self {
-            is_new_cluster: identity.founder && !identity.established && identity.recovery.is_none(),
-            ..self
+    /// Continues once the node has a cluster.
+    ///
+    /// # Errors
+    /// As [`Self::connect`].
+    pub(crate) async fn for_node(mut self, identity: &Identity) -> Result<Self, CodedError> {
+        self.is_new_cluster = identity.founder && !identity.established && identity.recovery.is_none();
+        if self.is_deferred {
+            self.prepare_at_start().await?;
+        }
+        Ok(self)
+    }
+
+    async fn prepare_at_start(&mut self) -> Result<(), CodedError> {
+        let prepared = self.prepare(STARTUP_TIMEOUT).await;
+        self.version = self.unless_unavailable(prepared)?;
+        Ok(())
+    }
+
+    /// Reports a database that may answer later, and returns `None` for it.
+    fn unless_unavailable<T>(&self, result: Result<T, PrepareError>) -> Result<Option<T>, CodedError> {
+        match result {
+            Ok(value) => Ok(Some(value)),
+            Err(PrepareError::Permanent(error)) => Err(error),
+            Err(PrepareError::Transient(error)) => {
+                warn!(reason = %error, "waiting for the database; until it answers, this node is not ready");
+                self.set_status(DatabaseStatus::Connecting(error.to_string()));
+                Ok(None)
+            }
         }
     }
 
@@ -178,12 +210,12 @@ impl Database {
         loop {
             let status = self.poll(&store, version.clone()).await;
             if store.is_cluster_replaced() {
-                let detail = "a restored cluster has taken over the database: start this node with `--rejoin`, and with \
+                let detail = "another cluster has taken over the database: start this node with `--rejoin`, and with \
                               a node of that cluster in `--join`";
                 return Err(CodedError::new(code::CLUSTER_REPLACED, detail));
             }
             if let Some(reason) = copy.forbidden_reason() {
-                return Err(CodedError::new(code::OPEN_WORK_IN_DATABASE, reason));
+                return Err(CodedError::new(code::FOREIGN_CONTROL_STATE, reason));
             }
 
             self.log_status(&status);
@@ -192,14 +224,20 @@ impl Database {
         }
     }
 
+    /// Checks that the database holds the messages of this node. Changes nothing.
+    async fn identify(&self, deadline: Instant) -> Result<DatabaseIdentity, PrepareError> {
+        let found = identify(self.url.clone(), deadline).await?;
+        self.pin.check(&found, self.accepted).map_err(PrepareError::Permanent)?;
+        Ok(found)
+    }
+
     /// Brings the database up to date and marks it as available, if it holds the messages of this node.
     /// Returns the server's version.
     async fn prepare(&self, timeout: Duration) -> Result<String, PrepareError> {
         let deadline = self.clock.instant() + timeout;
 
         // A refused database must stay as it is, or a dump could not be restored into it.
-        let found = identify(self.url.clone(), deadline).await?;
-        self.pin.check(&found, self.accepted).map_err(PrepareError::Permanent)?;
+        let found = self.identify(deadline).await?;
 
         let prepared = prepare(self.url.clone(), deadline).await?;
         let found = DatabaseIdentity { id: Some(Uuid::from_u128(prepared.id)), copy: prepared.copy, ..found };
@@ -291,7 +329,8 @@ impl Database {
     }
 }
 
-/// A container without a volume starts as a new cluster each time, while the database keeps the messages.
+/// Without a key, the database has no copy of the control state. A container without a volume then starts as
+/// a new cluster each time, while the database keeps the messages.
 async fn warn_of_earlier_cluster(store: &Store) {
     match store.backlogs().await {
         Ok(backlogs) if backlogs.is_empty() => {}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use futures::future::OptionFuture;
 use hub_api::ShutdownNotice;
 use hub_core::control::State;
 use hub_core::error::code;
@@ -126,7 +127,7 @@ impl Node {
         let database = Database::connect(&context, &folder).await?;
         let mut membership = admission.resolve_identity(&mut folder, &listeners, &startup).await?;
         let identity = membership.identity.clone();
-        let database = database.map(|database| database.for_node(&identity));
+        let database = OptionFuture::from(database.map(|one| one.for_node(&identity))).await.transpose()?;
         let Listeners { rest, extra, raft, advertised } = listeners;
         let endpoints = endpoints(&identity, &advertised);
         context.tracer = span_export::start(&context, endpoints.node_id)?;

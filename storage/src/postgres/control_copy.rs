@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::error::{PgError, with_deadline};
 use super::row;
+use super::server_state::WrongServer;
 use super::session::Isolation;
 use super::store::Store;
 
@@ -97,6 +98,7 @@ impl ControlCopyStore for Store {
         // An open connection is verified again only when the cluster has a new marker.
         if row::get(row, "is_replaced")? {
             inner.connector.mark_replaced();
+            return Err(PgError::Blocked(WrongServer::Fenced.to_string()).into());
         }
         Ok(Some(read_header(row)?))
     }

@@ -26,6 +26,8 @@ const SERVER_INFO: &str = "SELECT current_setting('server_version') AS server, c
 const TARGETS: &str =
     "SELECT target FROM backlog GROUP BY target ORDER BY sum(accepted_total) DESC LIMIT 1000";
 
+const MAKE_TODAYS_PARTITIONS: &str = "SAVEPOINT probe; SELECT hub_make_partitions(hub_now(), hub_now())";
+
 /// If a probe write takes longer, the server is asked what blocks it.
 const SLOW_WRITE_THRESHOLD: Duration = Duration::from_millis(700);
 
@@ -155,6 +157,16 @@ async fn write_problem(
 async fn commit_probe_write(connection: &mut PgConnection, deadline: Instant) -> Result<(), PgError> {
     let during = "trying to write";
     execute_command(connection, during, deadline, begin(Purpose::Accept)).await?;
-    write_blockers::probe_write(connection, true, deadline).await?;
+    match write_blockers::probe_write(connection, true, deadline).await {
+        // A node creates a missing partition by itself. This one is rolled back.
+        Err(error) if error.is_missing_partition() => {
+            execute_command(connection, during, deadline, "ROLLBACK").await?;
+            execute_command(connection, during, deadline, begin(Purpose::Accept)).await?;
+            execute_command(connection, during, deadline, MAKE_TODAYS_PARTITIONS).await?;
+            write_blockers::probe_write(connection, true, deadline).await?;
+            execute_command(connection, during, deadline, "ROLLBACK TO probe").await?;
+        }
+        written => written?,
+    }
     execute_command(connection, during, deadline, "COMMIT").await
 }

@@ -90,10 +90,8 @@ impl ServerState {
 
         if let Some(known) = known.filter(|known| known.id == state.id) {
             state.timeline = known.timeline;
-        } else if !state.is_standby
-            && let Some(row) = fetch_unless_refused(connection, TIMELINE).await?
-        {
-            state.timeline = Some(Timeline::new(row.try_get(0)?, row.try_get(1)?));
+        } else if !state.is_standby {
+            state.timeline = read_timeline(connection).await?;
         }
         Ok(state)
     }
@@ -125,6 +123,12 @@ impl ServerState {
             _ => WrongServer::Behind,
         })
     }
+}
+
+/// `None` if the server does not tell it.
+pub(super) async fn read_timeline(connection: &mut PgConnection) -> sqlx::Result<Option<Timeline>> {
+    let Some(row) = fetch_unless_refused(connection, TIMELINE).await? else { return Ok(None) };
+    Ok(Some(Timeline::new(row.try_get(0)?, row.try_get(1)?)))
 }
 
 fn select_markers(marker: Option<Marker>, cluster: Option<Uuid>) -> String {

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use hub_core::control::Marker;
 use hub_core::port::{CopyHeader, CopySource, CopyUpdate, EncryptedRecord, MIN_COPY_SILENCE};
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection};
 use uuid::Uuid;
@@ -9,6 +10,7 @@ use uuid::Uuid;
 use super::connector::Connector;
 use super::control_copy::{SELECT_HEADER, read_header, write};
 use super::error::PgError;
+use super::provenance::{self, Provenance};
 use super::session::{self, Isolation};
 use super::setup::{SetupError, check_pooler, setup_error, with_connection};
 use crate::ServerUrl;
@@ -16,6 +18,8 @@ use crate::ServerUrl;
 const EXAMINE: &str = "SELECT pg_is_in_recovery(), to_regclass('control_copy') IS NOT NULL";
 const SELECT_ROOT: &str = "SELECT (SELECT id FROM database_id), root, record_count FROM control_copy";
 const SELECT_RECORDS: &str = "SELECT id, bytes FROM control_records";
+const DISCARD: &str = "WITH root AS (DELETE FROM control_copy WHERE cluster = $1 RETURNING 1) \
+     DELETE FROM control_records WHERE EXISTS (SELECT FROM root)";
 
 /// The old nodes then connect again, and find that they are fenced. The sessions of other users stay, until
 /// their nodes stop within a few seconds.
@@ -82,6 +86,44 @@ impl Takeover {
         Ok(Self(Connector::new(url)?.with_application_name("message-hub restore")))
     }
 
+    /// Reads the header; `None` if there is no copy. Changes nothing.
+    ///
+    /// # Errors
+    /// The server is a standby, or the database fails.
+    pub async fn header(&self, deadline: Instant) -> Result<Option<CopyHeader>, TakeoverError> {
+        let work = async |mut connection: PgConnection| {
+            check_pooler(&self.0, &mut connection).await?;
+            Ok(find_header(&mut connection).await)
+        };
+        with_connection(&self.0, deadline, work).await?
+    }
+
+    /// Compares the database with the newest marker that the copy's state has. Changes nothing.
+    ///
+    /// # Errors
+    /// The database fails.
+    pub async fn provenance(
+        &self,
+        marker: Option<Marker>,
+        deadline: Instant,
+    ) -> Result<Provenance, SetupError> {
+        let work = async |mut connection: PgConnection| {
+            provenance::read(&mut connection, marker).await.map_err(setup_error)
+        };
+        with_connection(&self.0, deadline, work).await
+    }
+
+    /// Deletes the copy if it is this cluster's, so that a new cluster can use the database.
+    ///
+    /// # Errors
+    /// The database fails.
+    pub async fn discard(&self, cluster: Uuid, deadline: Instant) -> Result<(), SetupError> {
+        let work = async |mut connection: PgConnection| {
+            sqlx::query(DISCARD).bind(cluster).execute(&mut connection).await.map(drop).map_err(setup_error)
+        };
+        with_connection(&self.0, deadline, work).await
+    }
+
     /// Reads the copy, unless its cluster still runs. Changes nothing.
     ///
     /// # Errors
@@ -137,19 +179,22 @@ fn failed(error: PgError) -> SetupError {
     SetupError::Failed(error.to_string())
 }
 
-async fn read_copy(connection: &mut PgConnection) -> Result<StoredCopy, TakeoverError> {
+async fn find_header(connection: &mut PgConnection) -> Result<Option<CopyHeader>, TakeoverError> {
     let (is_standby, has_tables): (bool, bool) =
         sqlx::query_as(EXAMINE).fetch_one(&mut *connection).await.map_err(setup_error)?;
     if is_standby {
         return Err(TakeoverError::Standby);
     }
     if !has_tables {
-        return Err(TakeoverError::NoCopy);
+        return Ok(None);
     }
 
-    let row = sqlx::query(SELECT_HEADER).bind(None::<Uuid>).fetch_optional(&mut *connection);
-    let header =
-        read_header(&row.await.map_err(setup_error)?.ok_or(TakeoverError::NoCopy)?).map_err(failed)?;
+    let row = sqlx::query(SELECT_HEADER).bind(None::<Uuid>).fetch_optional(connection).await;
+    Ok(row.map_err(setup_error)?.as_ref().map(read_header).transpose().map_err(failed)?)
+}
+
+async fn read_copy(connection: &mut PgConnection) -> Result<StoredCopy, TakeoverError> {
+    let header = find_header(connection).await?.ok_or(TakeoverError::NoCopy)?;
     if header.age < MIN_COPY_SILENCE {
         return Err(TakeoverError::InUse(header.source.cluster));
     }

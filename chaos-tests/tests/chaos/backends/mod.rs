@@ -5,6 +5,7 @@ mod backlog;
 mod broker_startup_errors;
 mod day_rollover;
 mod degraded;
+mod empty_folder;
 mod failover;
 mod harness;
 mod hubs;

@@ -216,7 +216,6 @@ async fn lose_site(dir: &TestDir) -> anyhow::Result<()> {
         "{}",
         node.log()?
     );
-    node.erase()?;
 
     wait::until("the restore succeeds", READY_TIMEOUT, async || {
         let output = restore_from_database(&postgres, &node).await?;

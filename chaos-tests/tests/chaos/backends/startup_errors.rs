@@ -180,6 +180,8 @@ pub(super) fn logged_problems(log: &str) -> Vec<&str> {
 }
 
 mod extended {
+    use hub_chaos_tests::address;
+
     use super::*;
 
     #[test]
@@ -188,9 +190,11 @@ mod extended {
             let server = Server::launch(Kind::Postgres).await?;
             server.stop().await?;
             let mut node = Hubs::new(dir)?.hub(&[("DATABASE_URL", server.url())])?;
-            node.start(&[]).await?;
+            // A node founds no cluster before it has seen its database, so it publishes no address yet.
+            let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+            node.launch(&["--set", &format!("rest.extra_port={port}")])?;
             let client = Client::new("sender")?;
-            let ready = ready(&node)?;
+            let ready = format!("http://{}:{port}/readyz", address::node(1));
             wait::until("the hub says what it waits for", STARTUP_TIMEOUT, async || {
                 let response = client.get(&ready).await?;
                 let expected =
@@ -207,6 +211,7 @@ mod extended {
             let logged = logged_problems(&log);
             anyhow::ensure!(logged.len() <= complained + 2, "{} complaints: {logged:#?}", logged.len());
             server.start().await?;
+            node.wait_until_listening().await?;
             is_ready(&node).await?;
             anyhow::ensure!(node.is_running().context("its process")?, "it has ended");
             Ok(())

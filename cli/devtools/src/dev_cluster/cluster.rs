@@ -11,7 +11,9 @@ use message_hub_client::ClusterView;
 use message_hub_client::{self as client, Call, Client, source};
 use rustix::process::Signal;
 use secrecy::{ExposeSecret as _, SecretString};
+use serde::Deserialize;
 use url::Url;
+use uuid::Uuid;
 
 use super::folder::Folder;
 use super::key::load_or_create_key;
@@ -192,6 +194,21 @@ impl DevCluster {
     #[must_use]
     pub fn path(&self) -> &Path {
         self.folder.path()
+    }
+
+    /// The id of the cluster, from the folder of its first node.
+    ///
+    /// # Errors
+    /// When that cannot be read.
+    pub fn id(&self) -> Result<Uuid, Error> {
+        #[derive(Deserialize)]
+        struct Identity {
+            cluster: Uuid,
+        }
+        let path = self.folder.node(1).join("identity.json");
+        let text = std::fs::read(&path).map_err(Error::folder(&path))?;
+        let identity = serde_json::from_slice::<Identity>(&text).map_err(std::io::Error::from);
+        Ok(identity.map_err(Error::folder(&path))?.cluster)
     }
 
     /// Whether the folder is removed with the cluster.

@@ -29,6 +29,7 @@ const MIGRATIONS: &[Migration] = &[
     migration!("postgres", "0017_control_copy", "0.5.0"),
     migration!("postgres", "0018_message_flows", "0.5.0"),
     migration!("postgres", "0019_delivery_flows", "0.5.0"),
+    migration!("postgres", "0020_marker_location", "0.5.0"),
 ];
 
 #[cfg(test)]

@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 
-use hub_core::port::{ControlCopyStore, CopySource, CopyUpdate, CopyVersion, EncryptedRecord};
-use hub_storage::postgres::{Takeover, TakeoverError};
+use hub_core::control::Marker;
+use hub_core::port::{ControlCopyStore, CopySource, CopyUpdate, CopyVersion, EncryptedRecord, MarkerStore};
+use hub_storage::postgres::{MarkerOrigin, Takeover, TakeoverError};
 use uuid::Uuid;
 
 use super::harness::{Node, TestDatabase, deadline};
@@ -127,4 +128,54 @@ async fn a_takeover_that_dies_after_its_claim_can_be_repeated() {
     }
 
     assert_eq!(db.query_i64("SELECT count(*) FROM replaced_clusters").await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_copy_of_the_named_cluster_is_discarded() {
+    let (db, node, takeover) = start().await;
+    write(&node, update(None, [1])).await.unwrap();
+    node.stop().await;
+    let rows = "SELECT (SELECT count(*) FROM control_copy) + (SELECT count(*) FROM control_records)";
+
+    for (cluster, left) in [(2, 2), (1, 0)] {
+        takeover.discard(source(cluster).cluster, deadline()).await.unwrap();
+        assert_eq!(db.query_i64(rows).await, left);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_marker_is_from_elsewhere_once_its_table_is_restored() {
+    let (db, node, takeover) = start().await;
+    let marker = Marker { writer: Uuid::from_u128(5), sequence: 1 };
+    assert!(node.store.write_marker(None, marker, deadline()).await.unwrap());
+    node.stop().await;
+    let origin = async |marker| takeover.provenance(marker, deadline()).await.unwrap().origin;
+
+    assert_eq!(origin(Some(marker)).await, MarkerOrigin::Here);
+    assert_eq!(origin(Some(Marker { sequence: 2, ..marker })).await, MarkerOrigin::Elsewhere);
+    assert_eq!(origin(None).await, MarkerOrigin::Unknown);
+
+    db.sql("CREATE TABLE dumped AS TABLE markers; DROP TABLE markers; ALTER TABLE dumped RENAME TO markers")
+        .await;
+    assert_eq!(origin(Some(marker)).await, MarkerOrigin::Elsewhere);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_marker_without_a_location_is_judged_by_the_timeline_in_its_id() {
+    let db = TestDatabase::migrated().await;
+    let takeover = Takeover::new(db.secret()).unwrap();
+    db.sql("ALTER TABLE markers DROP COLUMN location; DROP FUNCTION hub_location").await;
+    let system = db.query_i64("SELECT system_identifier & 4294967295 FROM pg_control_system()").await;
+
+    for (timeline_and_version, expected) in [
+        ("0001-8000", MarkerOrigin::Here),
+        ("0002-8000", MarkerOrigin::Elsewhere),
+        ("0001-4000", MarkerOrigin::Unknown),
+    ] {
+        let writer = format!("{system:08x}-{timeline_and_version}-8000-000000000000");
+        db.sql(&format!("INSERT INTO markers VALUES ('{writer}', 1, now())")).await;
+
+        let marker = Marker { writer: writer.parse().unwrap(), sequence: 1 };
+        assert_eq!(takeover.provenance(Some(marker), deadline()).await.unwrap().origin, expected);
+    }
 }

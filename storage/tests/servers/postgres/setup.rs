@@ -128,6 +128,19 @@ async fn a_user_without_the_right_to_create_tables_is_sufficient() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_missing_partition_is_a_write_problem_only_if_a_node_could_not_create_it() {
+    let db = TestDatabase::migrated().await;
+    let unprivileged = unprivileged_user(&db).await;
+    db.sql(DROP_ALL_PARTITIONS).await;
+
+    assert_eq!(probe(unprivileged.secret(), deadline()).await.unwrap().write_problem, None);
+    assert_eq!(db.query_i64(COUNT_UPCOMING_PARTITIONS).await, 0, "the examination has left one");
+
+    db.sql("ALTER FUNCTION hub_make_partitions SECURITY INVOKER").await;
+    assert!(probe(unprivileged.secret(), deadline()).await.unwrap().write_problem.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_that_cannot_create_partitions_causes_a_warning_at_once() {
     let db = TestDatabase::migrated().await;
     db.sql("ALTER FUNCTION hub_make_partitions SECURITY INVOKER").await;

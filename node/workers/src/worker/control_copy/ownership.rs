@@ -1,6 +1,6 @@
 //! Decides whether a cluster may write the copy that it finds in the database.
 
-use hub_core::control::State;
+use hub_core::control::{Formats, State};
 use hub_core::port::{CopyHeader, MIN_COPY_SILENCE};
 use uuid::Uuid;
 
@@ -11,10 +11,12 @@ pub(super) enum Conflict {
     InUse,
     /// This cluster was restored from a backup, and an operator may yet prefer the copy.
     NotResumed,
-    /// This cluster began with empty folders, perhaps only because those of the other were lost.
+    /// This cluster began with empty folders beside the copy, and has to stop. A node refuses to found such a
+    /// cluster, but two nodes can each found one at the same moment, on a database without a copy.
     NewCluster,
-    /// The same, and the other has open sagas or transactions. A repeated request would start them again.
-    OpenWork,
+    /// The same for a cluster that an earlier version has founded, and that has a state of its own by now. It
+    /// goes on, unless a repeated request could start the other's open sagas or transactions again.
+    Tolerated,
 }
 
 /// `accepted` is the cluster whose copy an operator has given up.
@@ -32,7 +34,8 @@ pub(super) fn find_conflict(
     if state.restore_hold.is_some() {
         Some(Conflict::NotResumed)
     } else if state.origins.is_empty() && accepted != Some(copy.source.cluster) {
-        Some(if copy.has_open_work { Conflict::OpenWork } else { Conflict::NewCluster })
+        let is_tolerated = state.founded_with < Some(Formats::V0_7) && !copy.has_open_work;
+        Some(if is_tolerated { Conflict::Tolerated } else { Conflict::NewCluster })
     } else {
         (copy.age < MIN_COPY_SILENCE).then_some(Conflict::InUse)
     }
@@ -52,13 +55,13 @@ impl Conflict {
             Self::InUse => format!(
                 "another cluster, {cluster}, writes its control state to this database, so this one keeps no copy: stop one of them"
             ),
-            Self::OpenWork => format!(
-                "this cluster is new, but the database has open sagas or transactions of the cluster {cluster}, as of {at}. If that \
-                 one still runs, join it. Otherwise, empty the data folder and run `message-hub backup restore --from-database --data \
-                 FOLDER`. To give them up, set MESSAGE_HUB_POSTGRES__ACCEPT_DATABASE={cluster}"
+            Self::NewCluster => format!(
+                "this cluster is new, but the database has the control state of the cluster {cluster}, as of {at}. Empty the data \
+                 folder. Then join that cluster with --join, or if its nodes are lost, run `message-hub backup restore \
+                 --from-database --data FOLDER`. To give up its state, set MESSAGE_HUB_POSTGRES__ACCEPT_DATABASE={cluster}"
             ),
             Self::NotResumed => format!("{restore}. `message-hub cluster resume` overwrites it"),
-            Self::NewCluster => {
+            Self::Tolerated => {
                 format!(
                     "{restore}. To overwrite it, restart the nodes with MESSAGE_HUB_POSTGRES__ACCEPT_DATABASE={cluster}"
                 )
@@ -91,7 +94,7 @@ mod tests {
     }
 
     fn new_cluster() -> State {
-        State { cluster: Some(OWN), ..State::default() }
+        State { cluster: Some(OWN), founded_with: Some(Formats::V0_7), ..State::default() }
     }
 
     #[test]
@@ -110,6 +113,21 @@ mod tests {
 
         let refused = Some(Conflict::NewCluster);
         assert_eq!([None, Some(3), Some(OTHER)].map(conflict), [refused, refused, None]);
+    }
+
+    #[test]
+    fn an_upgraded_cluster_goes_on_beside_another_copy_unless_that_has_open_work() {
+        let upgraded = State { founded_with: Some(Formats::V0_6), ..new_cluster() };
+        let conflict = |has_open_work| {
+            find_conflict(
+                &CopyHeader { has_open_work, ..copy(OTHER, 0, MIN_COPY_SILENCE) },
+                &upgraded,
+                0,
+                None,
+            )
+        };
+
+        assert_eq!([false, true].map(conflict), [Some(Conflict::Tolerated), Some(Conflict::NewCluster)]);
     }
 
     #[test]

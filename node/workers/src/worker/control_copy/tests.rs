@@ -198,17 +198,38 @@ async fn an_idle_leader_repairs_a_copy_that_has_lost_writes() {
 }
 
 #[tokio::test]
-async fn a_new_cluster_works_without_a_copy_and_leaves_that_of_the_lost_one() {
+async fn a_new_cluster_has_to_stop_and_leaves_the_copy_of_another_one() {
     let database = Arc::default();
     let lost = Node::start(&database, &cluster(1), KEY);
     lost.wait_for(lost.register("stock")).await;
     let copied = lost.state();
     drop(lost);
 
-    let new = Node::start(&database, &cluster(2), KEY);
-    new.wait_for(new.register("mail")).await;
+    let control = cluster(2);
+    control.state.send_modify(|state| state.founded_with = Some(Formats::NEWEST));
+    let new = Node::start(&database, &control, KEY);
 
-    let check = new.copy.check();
+    let reason = eventually(async || new.copy.forbidden_reason()).await;
+    assert!(reason.contains("--join") && reason.contains("--from-database"), "{reason}");
+    assert_eq!(new.copy.check().status, CheckStatus::Failing);
+    assert_eq!(database.state(KEY), Some(copied));
+}
+
+#[tokio::test]
+async fn an_upgraded_cluster_works_without_a_copy_and_leaves_that_of_another_one() {
+    let database = Arc::default();
+    let lost = Node::start(&database, &cluster(1), KEY);
+    lost.wait_for(lost.register("stock")).await;
+    let copied = lost.state();
+    drop(lost);
+
+    let control = cluster(2);
+    let upgraded = Node::start(&database, &control, KEY);
+    let revision = upgraded.register("mail");
+    control.state.send_modify(|state| state.founded_with = Some(Formats::V0_6));
+    upgraded.wait_for(revision).await;
+
+    let check = upgraded.copy.check();
     assert!(check.status == CheckStatus::Degraded && check.detail.contains("--from-database"), "{check:?}");
     assert_eq!(database.state(KEY), Some(copied));
 }

@@ -140,7 +140,7 @@ impl CopyWriter {
         });
 
         match (conflict, &self.ports.key, term) {
-            (Some((Conflict::OpenWork, explanation)), ..) => self.publish(Progress::Forbidden(explanation)),
+            (Some((Conflict::NewCluster, explanation)), ..) => self.publish(Progress::Forbidden(explanation)),
             (Some((_, explanation)), ..) => self.publish(Progress::Foreign(explanation)),
             (None, Some(key), Some(term)) if has_copy_formats(&state) && state.cluster.is_some() => {
                 self.status.send_modify(|status| self.forget_conflict(status));
