@@ -35,7 +35,8 @@ async fn an_operator_sets_lists_and_deletes_a_rule_on_the_record() {
         expected
     );
     let list = harness.call_as("shop", Call::get("/api/v1/access")).await.json();
-    assert_eq!(list["items"], json!([{"name": "stock", "rule": expected}]));
+    let owners = json!({"senders": "operator", "mode": "operator"});
+    assert_eq!(list["items"], json!([{"name": "stock", "rule": expected, "owners": owners}]));
 
     harness.call_as("stock", Call::put(RULE).json(&expected)).await.rejected(code::SCOPE);
     harness.call_as("stock", Call::delete(RULE)).await.rejected(code::SCOPE);

@@ -13,7 +13,8 @@ async fn a_command_that_only_leaves_a_note_prints_a_json_result() -> anyhow::Res
     let http = Http::new();
     let receiver = Receiver::start().await?;
     let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
-    let user = User { home: home.path(), url: &node.url };
+    let url = node.url.clone();
+    let user = User { home: home.path(), url: &url };
 
     user.succeed("topics create sales").await?;
     for words in ["topics delete sales --yes", "services retry target", "logout", "context add a --url hub:1"]

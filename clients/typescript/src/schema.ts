@@ -68,12 +68,22 @@ export interface components {
        */
       subscribers?: string[];
     };
-    /** @description A rule in a list. */
+    /** @description A rule, and who has set it. */
     AccessRuleItem: {
       /** @description The service or the topic. */
       name: string;
+      /** @description By owner: the values that another owner overrides. */
+      overridden?: {
+        [key: string]: unknown;
+      };
+      /** @description Who has set each field: `manifest` or `operator`. Absent until the upgrade to 0.7 is finished. */
+      owners?: {
+        [key: string]: string;
+      } | null;
       /** @description Its rule. */
       rule: components["schemas"]["AccessRule"];
+      /** @description One sentence for each part of a patch that has no effect. */
+      warnings?: string[];
     };
     /** @description A page of access rules, sorted by name. */
     AccessRulePage: {
@@ -81,6 +91,30 @@ export interface components {
       items: components["schemas"]["AccessRuleItem"][];
       /** @description Where the next page starts; null at the end. */
       next_cursor: string | null;
+    };
+    /**
+     * @description Some fields of an access rule. In a patch, `null` gives a field back.
+     * @example {
+     *       "senders": [
+     *         {
+     *           "service": "shop"
+     *         }
+     *       ]
+     *     }
+     */
+    AccessRulePatch: {
+      /** @description What happens to the others. */
+      mode?: (string | null) & (components["schemas"]["AccessMode"] | unknown);
+      /**
+       * @description A message must match one of these.
+       * @default null
+       */
+      senders?: components["schemas"]["AllowedSender"][] | null;
+      /**
+       * @description Patterns of the services that may subscribe to the topic.
+       * @default null
+       */
+      subscribers?: string[] | null;
     };
     /**
      * @description Several messages whose work is done.
@@ -1109,7 +1143,8 @@ export interface components {
      * @description Why the hub gave up on a message.
      * @enum {string}
      */
-    DeadReason: "gone" | "rejected" | "exhausted" | "too_old" | "no_target" | "backlog_full";
+    DeadReason:
+      "gone" | "rejected" | "exhausted" | "too_old" | "no_target" | "backlog_full" | "access_denied";
     /** @description How a transaction was decided. */
     DecidedView: {
       /**
@@ -1807,7 +1842,7 @@ export interface components {
       url: string;
       /**
        * Format: int32
-       * @description Share of the deliveries; default 100.
+       * @description Share of the deliveries; 100 unless another owner has set it.
        */
       weight?: number | null;
     };
@@ -1846,6 +1881,10 @@ export interface components {
        * @description Share of the deliveries.
        */
       weight: number;
+      /** @description The weight that each owner has given it. That of the highest owner applies. */
+      weights?: {
+        [key: string]: number;
+      };
     };
     /**
      * @description What a job does with each message.
@@ -3134,6 +3173,13 @@ export interface components {
        */
       until: string;
     };
+    /** @description A subscription whose service has an enforced rule for senders, while its topic has none. */
+    RestrictedSubscription: {
+      /** @description The subscriber. */
+      service: string;
+      /** @description The topic. */
+      topic: string;
+    };
     /** @description The result of resuming a cluster. */
     ResumeView: {
       /** @description True if this call ended the finding `data_loss`. */
@@ -3842,6 +3888,33 @@ export interface components {
       /** @description Where the next page starts; null at the end. */
       next_cursor: string | null;
     };
+    /**
+     * @description Some fields of a schedule. `null` gives a field back. `cron`, `time_zone` and `every_seconds` have one owner together, and so have the members of `message`.
+     * @example {
+     *       "cron": "0 4 * * *"
+     *     }
+     */
+    SchedulePatch: {
+      /** @description What happens to runs that are more than 60 seconds late. */
+      catch_up?: (string | null) & (components["schemas"]["CatchUpPolicy"] | unknown);
+      /** @description A cron expression. The time zone stays unless it is named. */
+      cron?: string | null;
+      /** @description Whether it fires by itself. */
+      enabled?: boolean | null;
+      /**
+       * Format: int32
+       * @description An interval instead of `cron`.
+       */
+      every_seconds?: number | null;
+      /** @description The members of the message that change. Each is replaced whole, and `null` removes one. */
+      message?: {
+        [key: string]: unknown;
+      } | null;
+      /** @description Whether a run is sent while an earlier one is open. */
+      overlap?: (string | null) & (components["schemas"]["OverlapPolicy"] | unknown);
+      /** @description The IANA time zone of `cron`. */
+      time_zone?: string | null;
+    };
     /** @description A run of a schedule. */
     ScheduleRunView: {
       /**
@@ -3875,7 +3948,7 @@ export interface components {
       contents_hidden?: boolean;
       /** @description Its cron expression. */
       cron?: string | null;
-      /** @description True if an operator has disabled it. Its sender can then neither enable nor run it. */
+      /** @description True if an operator or a manifest has disabled it. Its sender can then neither enable nor run it. */
       disabled_by_operator?: boolean;
       /** @description Whether it fires by itself. */
       enabled: boolean;
@@ -3896,9 +3969,17 @@ export interface components {
       next_runs: string[];
       /** @description Whether a run is sent while an earlier one is open. */
       overlap: string & (components["schemas"]["OverlapPolicy"] | unknown);
+      /** @description By owner: the values that another owner overrides. */
+      overridden?: {
+        [key: string]: unknown;
+      };
+      /** @description Who has set `timing` (`cron`, `time_zone` and `every_seconds`), `message`, `overlap`, `catch_up` and `enabled`: `registration`, `manifest` or `operator`. Absent until the upgrade to 0.7 is finished. */
+      owners?: {
+        [key: string]: string;
+      } | null;
       /** @description The time zone of `cron`. */
       time_zone?: string | null;
-      /** @description Where `cron` may not mean what it does in other programs. */
+      /** @description Where `cron` may not mean what it does in other programs, and what another owner overrides of a change. */
       warnings?: string[];
     };
     /**
@@ -4439,7 +4520,7 @@ export interface components {
      *     }
      */
     SubscriptionInput: {
-      /** @description With `since`: only count the publications, and change nothing. */
+      /** @description Change nothing, and show the subscription as it would be. With `since`, count the publications, too. */
       dry_run?: boolean | null;
       /** @description Names the manifest that manages it. If left out, an existing subscription keeps its label. */
       label?: string | null;
@@ -4460,6 +4541,38 @@ export interface components {
        */
       since?: string | null;
     };
+    /**
+     * @description Some fields of a subscription. `null` gives a field back.
+     * @example {
+     *       "metadata": {
+     *         "region": [
+     *           "eu"
+     *         ]
+     *       }
+     *     }
+     */
+    SubscriptionPatch: {
+      /** @description Change nothing, and show the subscription as it would be. With `since`, count the publications, too. */
+      dry_run?: boolean | null;
+      /** @description Patterns of message types, in which `*` stands for any characters; all types if empty. */
+      message_types?: string[] | null;
+      /** @description The values that each named entry of the metadata may have. The filters of other names stay. */
+      metadata?: {
+        [key: string]: string[] | null;
+      } | null;
+      /**
+       * Format: int32
+       * @description With `since`: the maximum rate of the backfill; default 1,000.
+       */
+      rate_per_second?: number | null;
+      /**
+       * Format: date-time
+       * @description Starts a backfill with the filters that apply. Needs the scope `topics:manage`.
+       */
+      since?: string | null;
+      /** @description `true`: the subscription lasts even if the other owners end theirs. It is implied for a new one. */
+      subscribed?: boolean | null;
+    };
     /** @description The subscription of a service to a topic. */
     SubscriptionView: {
       backfill?: components["schemas"]["BackfillView"] | null;
@@ -4478,9 +4591,19 @@ export interface components {
       metadata: {
         [key: string]: string[];
       };
+      /** @description By owner: the values that another owner overrides. */
+      overridden?: {
+        [key: string]: unknown;
+      };
+      /** @description Who has set `subscribed`, `message_types` and each `metadata.NAME`: `registration`, `manifest` or `operator`. Absent until the upgrade to 0.7 is finished. */
+      owners?: {
+        [key: string]: string;
+      } | null;
       preview?: components["schemas"]["BackfillPreview"] | null;
       /** @description The subscriber. */
       service: string;
+      /** @description One sentence for each part of a change that another owner overrides. */
+      warnings?: string[];
     };
     /** @description The result of a test message. */
     TestView: {
@@ -4777,6 +4900,8 @@ export interface components {
       oldest_version: string;
       /** @description Nodes that run a version older than `next_oldest_version`. The upgrade can be finished when there are none. */
       outdated_nodes: number[];
+      /** @description Present until the upgrade to 0.7 is finished. From then on, a copy for one of these subscriptions is a dead letter if the rule of its service does not allow the publisher. */
+      restricted_subscriptions?: components["schemas"]["RestrictedSubscription"][];
     };
     /**
      * @description A participant's vote.

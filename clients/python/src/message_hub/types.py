@@ -260,7 +260,13 @@ class CountsView(TypedDict):
 
 
 DeadReason: TypeAlias = Literal[
-    'gone', 'rejected', 'exhausted', 'too_old', 'no_target', 'backlog_full', 'access_denied'
+    'gone',
+    'rejected',
+    'exhausted',
+    'too_old',
+    'no_target',
+    'backlog_full',
+    'access_denied',
 ]
 
 
@@ -489,6 +495,7 @@ class InstanceView(TypedDict):
     registered_at: str
     url: str
     weight: int
+    weights: NotRequired[dict[str, int]]
 
 
 JobAction: TypeAlias = Literal[
@@ -842,6 +849,15 @@ class RestView(TypedDict):
     until: str
 
 
+class RestrictedSubscription(TypedDict):
+    """
+    A subscription whose service has an enforced rule for senders, while its topic has none.
+    """
+
+    service: str
+    topic: str
+
+
 class ResumeView(TypedDict):
     """
     The result of resuming a cluster.
@@ -1121,6 +1137,20 @@ class ScheduleOrigin(TypedDict):
     scheduled_at: str
 
 
+class SchedulePatch(TypedDict):
+    """
+    Some fields of a schedule. `null` gives a field back. `cron`, `time_zone` and `every_seconds` have one owner together, and so have the members of `message`.
+    """
+
+    catch_up: NotRequired[CatchUpPolicy | str | None]
+    cron: NotRequired[str | None]
+    enabled: NotRequired[bool | None]
+    every_seconds: NotRequired[int | None]
+    message: NotRequired[dict[str, Any] | None]
+    overlap: NotRequired[OverlapPolicy | str | None]
+    time_zone: NotRequired[str | None]
+
+
 class ScheduleRunView(TypedDict):
     """
     A run of a schedule.
@@ -1261,6 +1291,19 @@ class SubscriptionInput(TypedDict):
     since: NotRequired[str | None]
 
 
+class SubscriptionPatch(TypedDict):
+    """
+    Some fields of a subscription. `null` gives a field back.
+    """
+
+    dry_run: NotRequired[bool | None]
+    message_types: NotRequired[list[str] | None]
+    metadata: NotRequired[dict[str, list[str] | None]]
+    rate_per_second: NotRequired[int | None]
+    since: NotRequired[str | None]
+    subscribed: NotRequired[bool | None]
+
+
 class SubscriptionView(TypedDict):
     """
     The subscription of a service to a topic.
@@ -1272,8 +1315,11 @@ class SubscriptionView(TypedDict):
     label: NotRequired[str | None]
     message_types: list[str]
     metadata: dict[str, list[str]]
+    overridden: NotRequired[dict[str, Any]]
+    owners: NotRequired[dict[str, str]]
     preview: NotRequired[BackfillPreview | None]
     service: str
+    warnings: NotRequired[list[str]]
 
 
 TimelineKind: TypeAlias = Literal['transaction', 'saga', 'message', 'copy']
@@ -1389,6 +1435,7 @@ class UpgradeView(TypedDict):
     next_oldest_version: str
     oldest_version: str
     outdated_nodes: list[int]
+    restricted_subscriptions: NotRequired[list[RestrictedSubscription]]
 
 
 Vote: TypeAlias = Literal['prepared', 'read_only', 'no']
@@ -1494,11 +1541,14 @@ class AccessRule(TypedDict):
 
 class AccessRuleItem(TypedDict):
     """
-    A rule in a list.
+    A rule, and who has set it.
     """
 
     name: str
+    overridden: NotRequired[dict[str, Any]]
+    owners: NotRequired[dict[str, str]]
     rule: AccessRule
+    warnings: NotRequired[list[str]]
 
 
 class AccessRulePage(TypedDict):
@@ -1508,6 +1558,16 @@ class AccessRulePage(TypedDict):
 
     items: list[AccessRuleItem]
     next_cursor: str | None
+
+
+class AccessRulePatch(TypedDict):
+    """
+    Some fields of an access rule. In a patch, `null` gives a field back.
+    """
+
+    mode: NotRequired[AccessMode | str | None]
+    senders: NotRequired[list[AllowedSender] | None]
+    subscribers: NotRequired[list[str] | None]
 
 
 class AttachInput(TypedDict):
@@ -2363,6 +2423,8 @@ class ScheduleView(TypedDict):
     name: str
     next_runs: list[str]
     overlap: OverlapPolicy | str
+    overridden: NotRequired[dict[str, Any]]
+    owners: NotRequired[dict[str, str]]
     time_zone: NotRequired[str | None]
     warnings: NotRequired[list[str]]
 
