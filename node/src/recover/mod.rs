@@ -18,6 +18,7 @@ use tokio::net::TcpStream;
 
 use crate::data_folder::DataFolder;
 use crate::error::CodedError;
+use crate::store_kind::StoreKind;
 
 /// How long a voter may take to answer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,11 +61,20 @@ pub enum GroupOutcome {
     },
 }
 
+impl RecoveryReport {
+    fn has_lost_control(&self) -> bool {
+        self.groups
+            .iter()
+            .any(|(group, found)| *group == Group::Control && matches!(found, GroupOutcome::Lost { .. }))
+    }
+}
+
 /// Examines the folder and, if requested, makes its node the only one of a cluster of a new generation. If
 /// interrupted, it must be run again: until then, the folder does not start.
 ///
 /// # Errors
-/// The folder is in use, belongs to no cluster, another voter answers, or the disk fails.
+/// The folder is in use, belongs to no cluster, has less than its database, another voter answers, or the disk
+/// fails.
 pub async fn recover(data: &Path, now: Timestamp, action: Action) -> Result<RecoveryReport, CodedError> {
     let nothing = || CodedError::new(code::CONFIG, format!("{} holds no node of a cluster", data.display()));
     if !data.is_dir() {
@@ -93,6 +103,11 @@ pub async fn recover(data: &Path, now: Timestamp, action: Action) -> Result<Reco
     if action == Action::Inspect {
         return Ok(report);
     }
+    if begun.store == StoreKind::Database && report.has_lost_control() {
+        let detail = "the control state in this folder is lost, and a recovered node would serve without the services, \
+                      access rules and revocations that its database has: restore from the database instead";
+        return Err(CodedError::new(code::FOREIGN_CONTROL_STATE, detail));
+    }
     if action == Action::Recover {
         ensure_no_voter_responds(&report).await?;
     }
@@ -101,10 +116,7 @@ pub async fn recover(data: &Path, now: Timestamp, action: Action) -> Result<Reco
     for (group, state) in states {
         report.groups.push((group, salvage(&mut folder, group, state, node, now).await?));
     }
-    let lost = |(group, found): &(Group, GroupOutcome)| {
-        *group == Group::Control && matches!(found, GroupOutcome::Lost { .. })
-    };
-    folder.save(begun.rebuilt(report.groups.iter().any(lost)))?;
+    folder.save(begun.rebuilt(report.has_lost_control()))?;
     Ok(report)
 }
 
@@ -218,13 +230,28 @@ async fn read_applied(folder: &DataFolder, group: Group) -> Result<StateHealth, 
 mod tests {
     use super::*;
     use crate::identity::Identity;
-    use crate::store_kind::StoreKind;
+
+    #[tokio::test]
+    async fn a_lost_control_state_does_not_replace_that_of_the_database() {
+        let data = tempfile::tempdir().unwrap();
+        let member = Identity::joiner(1, StoreKind::Database).admitted(7, NodeId(1), 1).established();
+        DataFolder::open(data.path()).unwrap().save(member.clone()).unwrap();
+        let snapshots = data.path().join("control/snapshot");
+        std::fs::create_dir_all(&snapshots).unwrap();
+        std::fs::write(snapshots.join("state.snapshot"), "damaged").unwrap();
+        assert!(recover(data.path(), Timestamp::EPOCH, Action::Inspect).await.unwrap().has_lost_control());
+
+        let refusal = recover(data.path(), Timestamp::EPOCH, Action::Force).await.err().unwrap();
+
+        assert_eq!(refusal.code, code::FOREIGN_CONTROL_STATE);
+        assert_eq!(DataFolder::open(data.path()).unwrap().identity(), Some(&member));
+    }
 
     #[tokio::test]
     async fn an_interrupted_recovery_of_a_lost_group_founds_it_again() {
         let data = tempfile::tempdir().unwrap();
         let mut folder = DataFolder::open(data.path()).unwrap();
-        let member = Identity::joiner(1, StoreKind::Database).admitted(7, NodeId(1), 1).established();
+        let member = Identity::joiner(1, StoreKind::Embedded).admitted(7, NodeId(1), 1).established();
         folder.save(member.recovering()).unwrap();
         folder.create_folders().unwrap();
         let damaged = StateHealth::Damaged("unreadable".to_owned());
