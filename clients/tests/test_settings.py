@@ -77,7 +77,9 @@ def test_a_manifests_filter_and_time_survive_a_restart_which_logs_warnings(serve
     manifest = {
         "label": name,
         "topics": [topic],
-        "services": {name: {"delivery": {"mode": "pull"}, "subscriptions": {topic: {"message_types": ["a"]}}}},
+        "services": {
+            name: {"delivery": {"mode": "pull"}, "subscriptions": {topic: {"message_types": ["a"]}}}
+        },
         "schedules": {name: {"cron": "@yearly", "message": message}},
     }
     (tmp_path / "hub.yaml").write_text(json.dumps(manifest))

@@ -20,6 +20,7 @@ mod extended {
             let post =
                 async |path, body| cluster.client.post(&api(&cluster, 0, path)?, &body).await?.success();
             post("services/register", json!({ "name": "billing", "delivery": { "mode": "pull" } })).await?;
+            let leaked = Client::new("leaked")?;
             post("revocations", json!({ "subject": "leaked" })).await?;
             post("messages", json!({ "target_service": "billing", "message_type": "refund", "content": 1 }))
                 .await?;
@@ -38,7 +39,7 @@ mod extended {
             node.set_program(&program::message_hub()?);
             cluster.restart_all().await?;
 
-            let leaked = Client::new("leaked")?.get(&api(&cluster, 0, "session")?).await?;
+            let leaked = leaked.get(&api(&cluster, 0, "session")?).await?;
             ensure!(leaked.status == 401, "{leaked:?}");
             let receive = json!({ "max": 1, "wait_seconds": 10 });
             let received =

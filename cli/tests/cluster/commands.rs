@@ -204,7 +204,7 @@ async fn all_that_match_are_sent_again_after_a_question() -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_keeps_the_settings_for_which_there_is_no_option() -> anyhow::Result<()> {
+async fn a_service_keeps_the_settings_that_the_command_does_not_name() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
@@ -222,7 +222,7 @@ async fn a_service_keeps_the_settings_for_which_there_is_no_option() -> anyhow::
     ensure!(exit == Some(0) && service["health_check"]["kind"] == "tcp", "{exit:?}: {report}");
     assert_eq!(service["delivery"]["headers"], json!({"x-api-key": "k"}));
     assert_eq!((&service["retry"]["cap_ms"], &service["metadata"]), (&json!(5000), &json!({"team": "a"})));
-    assert_eq!(service["delivery"]["path"], "/messages", "what has an option goes back to its default");
+    assert_eq!(service["delivery"]["path"], "/in");
     node.stop().await;
     Ok(())
 }

@@ -92,7 +92,7 @@ fn settings_are_checked_as_people_leave_them() -> anyhow::Result<()> {
         ("LOG_LEVEL", OsStr::new("\"CRITICAL\"\r"), 0, "is valid"),
         ("LOG_LEVEL", OsStr::new("loud"), 2, "must be error, warn, info, debug or trace, not loud"),
         ("DATABASE_URL", OsStr::from_bytes(b"postgres://hub:\xe9@db/hub"), 2, "byte 0xE9"),
-        ("MESSAGE_HUB_MESSAGES__MAX_AGE", OsStr::new("5M"), 0, "write 5m for minutes, or 5mo for months"),
+        ("MESSAGE_HUB_MESSAGES__MAX_AGE", OsStr::new("5M"), 2, "write 5m for minutes, or 5mo for months"),
     ];
     for (name, value, exit, expected) in cases {
         let (code, text) = run(&["config", "check"], &[(name, value)])?;

@@ -133,7 +133,8 @@ def test_a_paused_service(browser: Browser, nodes: list[Node]) -> None:
 
 
 def test_a_limit_overrides_the_registration_until_it_is_unset(browser: Browser, nodes: list[Node]) -> None:
-    command(nodes[0], "services", "register", "labels", Service().url, "--max-concurrency", "50")
+    registration = {"name": "labels", "url": Service().url, "delivery": {"max_concurrency": 50}}
+    post(nodes[0], "/services/register", registration)
     visitor = Visitor(opened(browser, nodes[0].rest, "/services/labels"))
     row = visitor.page.locator("#owners tr", has_text="delivery.max_concurrency")
 
@@ -147,6 +148,21 @@ def test_a_limit_overrides_the_registration_until_it_is_unset(browser: Browser, 
     visitor.button("Unset")
     visitor.confirm()
     expect(row.locator("[data-label=Value]")).to_have_text("50")
+
+
+def test_a_changed_address_keeps_its_weight(browser: Browser, nodes: list[Node]) -> None:
+    instance = {"id": "canary", "url": Service().url, "weight": 10}
+    post(nodes[0], "/services/register", {"name": "parcels", "instances": [instance]})
+    visitor = Visitor(opened(browser, nodes[0].rest, "/services/parcels"))
+    moved = Service().url
+
+    visitor.button("Change the address")
+    visitor.page.fill(":popover-open input[type=url]", moved)
+    visitor.confirm()
+
+    expect(visitor.page.locator("#instances")).to_contain_text(moved)
+    [shown] = json.loads(command(nodes[0], "services", "get", "parcels", "--output", "json"))["instances"]
+    assert (shown["url"], shown["weight"]) == (moved, 10)
 
 
 def test_rejected_content(browser: Browser, nodes: list[Node]) -> None:

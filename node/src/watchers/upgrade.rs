@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_cluster_limits_its_history_by_default() {
+    fn only_a_new_or_restored_cluster_limits_its_history_by_default() {
         let limit = |setting, machine: &Machine| {
             let reopened = Machine::decode(machine.encode().into()).unwrap();
             HistoryLimit::effective(setting, reopened.state())
@@ -163,7 +163,7 @@ mod tests {
         assert_eq!(limit(None, &new.machine), HistoryLimit::Auto);
         let (restored, _) =
             new.machine.restored(&RestoreParams { cluster: 1, incarnation: 1, backup_at: Timestamp::EPOCH });
-        assert_eq!(limit(None, &restored), HistoryLimit::Unlimited);
+        assert_eq!(limit(None, &restored), HistoryLimit::Auto);
 
         let mut old = Cluster::default();
         old.admit(1, "0.3.0");

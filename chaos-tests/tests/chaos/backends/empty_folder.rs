@@ -19,6 +19,8 @@ struct Shop {
     cluster: Cluster,
     receiver: Receiver,
     waiting: String,
+    /// Its token is older than the revocation.
+    leaked: Client,
 }
 
 fn refund() -> Value {
@@ -31,6 +33,7 @@ impl Shop {
         cluster.register("billing", &receiver.url()).await?;
         receiver.close().await;
 
+        let leaked = Client::new("leaked")?;
         let api = format!("{}/api/v1", cluster.urls()?.remove(0));
         let rule = json!({ "senders": [{ "service": "shop" }, { "service": "leaked" }] });
         cluster
@@ -45,7 +48,7 @@ impl Shop {
             .success()?;
         let sent = Client::new("shop")?.post(&format!("{api}/messages"), &refund()).await?.success()?;
 
-        Ok(Self { cluster, receiver, waiting: sent.text("id")?.to_owned() })
+        Ok(Self { cluster, receiver, waiting: sent.text("id")?.to_owned(), leaked })
     }
 
     /// Kills all nodes once the copy has their state. `copied` reads its revision.
@@ -72,8 +75,10 @@ impl Shop {
 
     async fn verify(&mut self) -> anyhow::Result<()> {
         let url = format!("{}/api/v1/messages", self.cluster.urls()?.remove(0));
-        for (caller, expected) in [("leaked", 401), ("rogue", 403), ("shop", 202)] {
-            let client = Client::new(caller)?;
+        let (rogue, shop) = (Client::new("rogue")?, Client::new("shop")?);
+        for (caller, client, expected) in
+            [("leaked", &self.leaked, 401), ("rogue", &rogue, 403), ("shop", &shop, 202)]
+        {
             let response = wait::until("the node decides", READY_TIMEOUT, async || {
                 Ok(Some(client.post(&url, &refund()).await?).filter(|response| response.status != 503))
             })

@@ -160,8 +160,9 @@ async fn repair_after_erasure(removes_ordering_keys: bool) {
     let reader = machine.reader();
     let replicas =
         [reader.record(id(1)).await.unwrap().unwrap(), reader.record(id(2)).await.unwrap().unwrap()];
-    let damage = async |machine: &SqliteMachine, seq: i64| {
-        let flip = sqlx::query("UPDATE messages SET message_type = 'flipped' WHERE seq = ?").bind(seq);
+    let damage = async |machine: &SqliteMachine, index: u64| {
+        let flip = sqlx::query("UPDATE messages SET message_type = 'flipped' WHERE id = ?");
+        let flip = flip.bind(id(index).0.as_bytes().to_vec());
         flip.execute(machine.writer().pause().await.unwrap().connection()).await.unwrap();
     };
 
