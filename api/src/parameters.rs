@@ -34,8 +34,8 @@ impl IntoParams for ManifestParams {
 
 impl IntoParams for PruneParam {
     fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
-        let description = "With an operator's scope: remove it as the manifest with this label. That is refused \
-                           if it would undo the decision of an operator or another manifest.";
+        let description = "With an operator's scope: remove what the manifest with this label has set. A \
+                           subscription, schedule or rule stays if other owners have set it, too.";
         optional("prune", ParameterIn::Query, description, Object::with_type(Type::String).into())
     }
 }

@@ -64,8 +64,17 @@ pub(super) fn overridden<T: Fields>(values: &Owned<T>) -> BTreeMap<String, T> {
     values.overridden_values().into_iter().map(|(owner, own)| (owner.as_str().to_owned(), own)).collect()
 }
 
-/// One sentence for each part of an update that does not show in the `values` that it has led to.
-pub(super) fn warnings<T: Fields>(update: &Update<T, T::Field>, values: &Owned<T>) -> Vec<String> {
+/// What an operator sets before the upgrade is finished has no owner.
+pub(super) const NOT_LASTING: &str = "the next start of the service or the next `apply` can undo this. To make it last, finish the upgrade, and set it again";
+
+/// One sentence for each part of an update that does not show in the `values` that it has made of those
+/// `before`.
+pub(super) fn warnings<T: Fields>(
+    state: &State,
+    update: &Update<T, T::Field>,
+    before: &Owned<T>,
+    values: &Owned<T>,
+) -> Vec<String> {
     let (given, unset) = match &update.change {
         Change::Replace(given) => (given, &[][..]),
         Change::Patch { set, unset } => (set, unset.as_slice()),
@@ -79,8 +88,13 @@ pub(super) fn warnings<T: Fields>(update: &Update<T, T::Field>, values: &Owned<T
         given.has(field) && wanted != applied
     };
     let overridden = values.overridden(update.owner).filter(|(field, _)| differs(field));
-    let remaining = unset.iter().filter_map(|field| Some(stays(field, values.owner_of(field)?)));
-    overridden.map(|(field, by)| does_not_apply(field, by)).chain(remaining).collect()
+    let remaining = unset.iter().filter_map(|field| {
+        before.owner_of(field).filter(|owner| *owner != update.owner).map(|owner| stays(field, owner))
+    });
+    let is_temporary = update.owner == Owner::Operator && !state.owns_all_values() && *given != T::default();
+
+    let warnings = overridden.map(|(field, by)| does_not_apply(field, by)).chain(remaining);
+    warnings.chain(is_temporary.then(|| NOT_LASTING.to_owned())).collect()
 }
 
 pub(super) fn does_not_apply(field: impl Display, by: Owner) -> String {

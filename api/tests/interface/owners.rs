@@ -33,7 +33,7 @@ async fn patch(harness: &Harness, path: &str, body: Value) -> TestResponse {
 }
 
 async fn subscription(harness: &Harness) -> Value {
-    harness.read("/api/v1/topics/orders").await["subscriptions"][0].take()
+    harness.read("/api/v1/topics/orders").await["subscriptions"][0].clone()
 }
 
 fn schedule(cron: &str) -> Value {
@@ -264,10 +264,32 @@ async fn a_patch_of_the_senders_keeps_the_subscribers_and_outlasts_the_manifest(
     patch(&harness, RULE, json!({"senders": [{"service": "hr"}]})).await.expect(200);
     let rule = apply(&harness, RULE, "hr", manifest.clone()).await.expect(200).json();
     assert_eq!((&rule["senders"], &rule["subscribers"]), (&json!([{"service": "hr"}]), &json!(["stock"])));
-    harness.call(Call::delete(&format!("{RULE}?prune=hr")).admin()).await.rejected(code::OTHER_OWNER);
 
     let unset = patch(&harness, RULE, json!({"senders": null})).await.expect(200).json();
-    assert_eq!(unset["rule"]["senders"], manifest["senders"]);
+    assert_eq!((&unset["rule"]["senders"], unset.get("warnings")), (&manifest["senders"], None));
+}
+
+#[tokio::test]
+async fn a_manifest_prunes_only_its_own_values_of_what_others_have_set_too() {
+    let harness = cluster().await;
+    harness
+        .call(Call::put(SUBSCRIPTION).token(&worker()).json(&json!({"message_types": ["t"]})))
+        .await
+        .expect(201);
+    harness.call(Call::put(NIGHTLY).token(&worker()).json(&schedule("0 5 * * *"))).await.expect(201);
+    patch(&harness, RULE, json!({"senders": []})).await.expect(201);
+    let read = async || [subscription(&harness).await, harness.read(NIGHTLY).await, harness.read(RULE).await];
+    let before = read().await;
+
+    for (path, body) in [
+        (SUBSCRIPTION, json!({"metadata": {"region": ["eu"]}})),
+        (NIGHTLY, in_berlin("30 2 * * *")),
+        (RULE, json!({"subscribers": ["stock"]})),
+    ] {
+        apply(&harness, path, "shop", body).await.expect(200);
+        harness.call(Call::delete(&format!("{path}?prune=shop")).admin()).await.expect(204);
+    }
+    assert_eq!(read().await, before);
 }
 
 #[tokio::test]
@@ -298,7 +320,7 @@ async fn before_the_upgrade_is_finished_a_patch_keeps_what_it_does_not_name_and_
     apply(&harness, REGISTER, "shop", canary(Some(1))).await.expect(201);
 
     let patch_all = async || {
-        patch(&harness, SUBSCRIPTION, json!({"message_types": ["t"]})).await.expect(200);
+        let patched = patch(&harness, SUBSCRIPTION, json!({"message_types": ["t"]})).await.expect(200).json();
         patch(&harness, NIGHTLY, json!({"cron": "0 4 * * *"})).await.expect(200);
         patch(&harness, RULE, json!({"senders": []})).await.expect(200);
         harness
@@ -310,10 +332,13 @@ async fn before_the_upgrade_is_finished_a_patch_keeps_what_it_does_not_name_and_
         assert_eq!(harness.read(NIGHTLY).await["time_zone"], "Europe/Berlin");
         assert_eq!(harness.read(RULE).await["subscribers"], json!(["stock"]));
         assert_eq!(canary_weight(&harness).await, 1);
-        subscription(&harness).await["owners"].take()
+        (
+            subscription(&harness).await["owners"].take(),
+            patched["warnings"].to_string().contains("finish the upgrade"),
+        )
     };
-    assert_eq!(patch_all().await, Value::Null);
+    assert_eq!(patch_all().await, (Value::Null, true));
 
     harness.apply(Command::FinishUpgrade(Formats::V0_7));
-    assert_eq!(patch_all().await, json!({"message_types": "operator"}));
+    assert_eq!(patch_all().await, (json!({"message_types": "operator"}), false));
 }

@@ -110,7 +110,11 @@ impl SetArgs {
                 .then(|| self.senders.iter().map(sender).collect()),
             subscribers: (self.no_subscribers || !self.subscribers.is_empty())
                 .then(|| list(&self.subscribers)),
-            mode: self.report.then_some(AccessMode::Report).or(self.enforce.then_some(AccessMode::Enforce)),
+            mode: if self.report {
+                Some(AccessMode::Report)
+            } else {
+                self.enforce.then_some(AccessMode::Enforce)
+            },
         }
     }
 
@@ -251,8 +255,10 @@ async fn read_denials(
 fn rule_rows(AccessRuleItem { name, rule, owners, .. }: &AccessRuleItem) -> Vec<Vec<String>> {
     let row = |service: &str, may: &str, types: &str| {
         let field = if may == "send" { "senders" } else { "subscribers" };
-        let owner = owners.as_ref().and_then(|owners| owners.get(field)).map_or("", String::as_str);
-        [name.as_str(), rule.mode.as_str(), service, may, types, owner].map(str::to_owned).to_vec()
+        let mut owners = owners.clone().unwrap_or_default();
+        owners.retain(|name, _| name == field || name == "mode");
+        let set_by = owners::describe(Some(&owners));
+        [name.as_str(), rule.mode.as_str(), service, may, types, &set_by].map(str::to_owned).to_vec()
     };
     let sender_row = |sender: &AllowedSender| {
         let types = sender.message_types.as_ref().map(|types| types.join(", "));

@@ -60,11 +60,18 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let author = Author { label: manifest.label.as_deref(), take_over: args.take_over };
     let previews = preview::all(&client, &args.file, &manifest, author, &registry).await?;
     let mut changes = plan::upserts(&manifest, author, &previews, &registry).map_err(invalid)?;
+    let upserts = changes.len();
     if args.prune {
         changes.extend(prune::deletions(&manifest, &registry).map_err(invalid)?);
     }
+    let is_pruning = changes.len() > upserts;
 
     show(args.client.output(), &changes)?;
+    changes
+        .iter()
+        .skip(upserts)
+        .filter(|change| change.action == ChangeAction::Update)
+        .for_each(warn_that_it_stays);
     warn_of_unused_rules(&manifest, &registry);
     warn_of_overridden_rules(&manifest, &registry);
     warn_of_refused_runs(&manifest, &previews.services, &registry, &changes);
@@ -92,7 +99,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     } else if args.dry_run {
         output::note(&format!("dry run: {} not applied", pluralize(changes.len(), "change")));
     } else {
-        if !deletions.is_empty() && !args.yes {
+        if is_pruning && !args.yes {
             confirm_pruning()?;
         }
         pause_while_subscribing(&client, &manifest, &registry, &mut changes).await;
@@ -121,6 +128,18 @@ fn describe_leftovers(manifest: &Manifest, registry: &Registry) -> Vec<String> {
         Ok(deletions) => deletions.into_iter().map(describe).collect(),
         Err(obstacle) => vec![format!("what was removed from the file stays in effect, and {obstacle}")],
     }
+}
+
+fn warn_that_it_stays(PlannedChange { kind, name, .. }: &PlannedChange) {
+    let command = match kind {
+        ResourceKind::Subscription => format!("topics unsubscribe {}", name.replace('/', " ")),
+        ResourceKind::Schedule => format!("schedules delete {name}"),
+        _ => format!("access delete {name}"),
+    };
+    output::note(&format!(
+        "warning: the {kind} {name} stays, without the values of this file, because its service or an operator has set it, \
+         too. To end it: message-hub {command}"
+    ));
 }
 
 /// A rule may come before its service, but one with a misspelt name protects nothing.

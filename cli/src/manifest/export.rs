@@ -52,7 +52,7 @@ pub(super) fn leave_out_inexact(manifest: &mut Manifest, registry: &Registry) ->
     let mut left_out = Vec::new();
     let is_exported = |label: &Option<String>| manifest.label.is_none() || *label == manifest.label;
     for (name, _) in registry.services.iter().filter(|(_, one)| one.is_inexact && is_exported(&one.label)) {
-        manifest.owners.remove(name);
+        manifest.owners.remove(name.as_str());
         left_out.extend(manifest.services.remove(name).map(|_| format!("the service {name}")));
     }
     for (name, _) in registry.schedules.iter().filter(|(_, schedule)| schedule.is_inexact) {
@@ -86,24 +86,35 @@ pub(super) fn to_manifest(registry: &Registry, label: Option<String>) -> Manifes
             );
         }
         manifest.services.insert(name.clone(), ServiceEntry { settings, ..ServiceEntry::default() });
-        if !service.owners.is_empty() {
-            manifest.owners.insert(name.clone(), service.owners.clone());
-        }
+
+        let weights = service.instances.iter().filter_map(|instance| {
+            Some((format!("instances.{}.weight", instance.id), instance.weight_owner()?.as_str().to_owned()))
+        });
+        add_owners(&mut manifest, name.to_string(), service.owners.clone().into_iter().chain(weights));
     }
     for (topic, subscription) in registry.subscriptions().filter(|(_, one)| is_selected(&one.label)) {
         // The service may belong to another manifest.
         let entry = manifest.services.entry(subscription.service.clone()).or_default();
         entry.subscriptions.insert(topic.clone(), subscription.filters.clone());
-    }
-    let schedules = registry.schedules.iter().filter(|(_, schedule)| is_selected(&schedule.label));
-    manifest.schedules = schedules.map(|(name, schedule)| (name.clone(), schedule.settings())).collect();
 
-    let rules = registry
-        .access
-        .iter()
-        .map(|(name, item)| (name, &item.rule))
-        .filter(|(_, rule)| is_selected(&rule.label));
-    manifest.access =
-        rules.map(|(name, rule)| (name.clone(), AccessRule { label: None, ..rule.clone() })).collect();
+        let owners = subscription.ownership.owners.iter();
+        let owners = owners.map(|(field, owner)| (format!("subscriptions.{topic}.{field}"), owner.clone()));
+        add_owners(&mut manifest, subscription.service.to_string(), owners);
+    }
+    for (name, schedule) in registry.schedules.iter().filter(|(_, schedule)| is_selected(&schedule.label)) {
+        manifest.schedules.insert(name.clone(), schedule.settings());
+        add_owners(&mut manifest, format!("schedules.{name}"), schedule.ownership.owners.clone());
+    }
+    for (name, item) in registry.access.iter().filter(|(_, item)| is_selected(&item.rule.label)) {
+        manifest.access.insert(name.clone(), AccessRule { label: None, ..item.rule.clone() });
+        add_owners(&mut manifest, format!("access.{name}"), item.owners.clone().unwrap_or_default());
+    }
     Manifest { label, ..manifest }
+}
+
+fn add_owners(manifest: &mut Manifest, entry: String, owners: impl IntoIterator<Item = (String, String)>) {
+    let mut owners = owners.into_iter().peekable();
+    if owners.peek().is_some() {
+        manifest.owners.entry(entry).or_default().extend(owners);
+    }
 }

@@ -38,9 +38,10 @@ pub(super) struct Manifest {
     /// By the name of the service or the topic, which may belong to another file.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) access: BTreeMap<ServiceName, AccessRule>,
-    /// Who has set each setting of each service. Only an export has this, and `apply` ignores it.
+    /// Who has set each field, by service, `schedules.NAME` or `access.NAME`.
+    /// Only an export has this, and `apply` ignores it.
     #[serde(rename = "x-owners", skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) owners: BTreeMap<ServiceName, BTreeMap<String, String>>,
+    pub(super) owners: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -128,6 +129,12 @@ impl Manifest {
                 if let Some(error) = check_subscription(&filters.to_subscription()).first() {
                     let field = error.pointer.replace('/', ".");
                     return Err(format!("services.{name}.subscriptions.{topic}{field}: {}", error.detail));
+                }
+                // As one pattern, it would match none of them.
+                if let Some(list) = filters.message_types.iter().find(|pattern| pattern.contains(", ")) {
+                    return Err(format!(
+                        "services.{name}.subscriptions.{topic}.message_types: make each type in {list:?} an item of its own"
+                    ));
                 }
             }
         }

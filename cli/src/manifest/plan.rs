@@ -73,9 +73,21 @@ pub(super) struct PlannedChange {
 }
 
 impl PlannedChange {
-    pub(super) fn deletion(kind: ResourceKind, name: impl ToString, call: Call) -> Self {
-        let (action, name) = (ChangeAction::Delete, name.to_string());
-        Self { action, kind, name, fields: Vec::new(), calls: vec![call], label: None }
+    pub(super) fn deletion(kind: ResourceKind, name: impl ToString, calls: Vec<Call>) -> Self {
+        Self {
+            action: ChangeAction::Delete,
+            kind,
+            name: name.to_string(),
+            fields: Vec::new(),
+            calls,
+            label: None,
+        }
+    }
+
+    /// A deletion after which other owners keep it, without the values and the label of the manifest.
+    pub(super) fn into_withdrawal(self, label: &str) -> Self {
+        let fields = vec![FieldChange { field: "label".to_owned(), from: Some(label.into()), to: None }];
+        Self { action: ChangeAction::Update, fields, ..self }
     }
 }
 

@@ -11,7 +11,7 @@ use super::Fields;
 use super::author::Author;
 use super::file::{Manifest, ServiceEntry, SubscriptionFilters};
 use super::plan::{DesiredSchedule, DesiredService, Previews, subscription_body, subscription_path};
-use super::registry::{RegisteredService, RegisteredSubscription, Registry};
+use super::registry::{RegisteredInstance, RegisteredService, RegisteredSubscription, Registry};
 use crate::{output, schedules};
 
 const REGISTER: &str = "/api/v1/services/register";
@@ -30,7 +30,13 @@ pub(super) async fn all(
 
         // A service that the file only subscribes gets no owner from it, even if it is new.
         let owner = (!manifest.only_subscribes(name, registry)).then_some(author);
-        if owner.is_some() || !registry.services.contains_key(name) {
+        let is_missing = !registry.services.contains_key(name);
+        if owner.is_none() && is_missing {
+            output::note(&format!(
+                "warning: services.{name}: it is not registered, so the file registers it to subscribe it"
+            ));
+        }
+        if owner.is_some() || is_missing {
             previews.services.push(service(client, name, entry, owner, registry).await.inspect_err(locate)?);
         }
 
@@ -87,6 +93,12 @@ async fn service(
 
     if let Some(ids) = entry.instance_ids() {
         service.instances.retain(|one| ids.contains(&one.id) || one.has_weight_of(SettingOwner::Operator));
+        for RegisteredInstance { id, .. } in service.instances.iter().filter(|one| !ids.contains(&one.id)) {
+            output::note(&format!(
+                "warning: services.{name}: the instance {id} stays, because an operator has set its weight. To remove it: \
+                 message-hub services deregister {name} --instance {id}"
+            ));
+        }
     } else if let Some(old) = old.filter(|_| service.has("/delivery/mode", "push")) {
         // Instances that came or went since the registry was read are no change of this file.
         let previewed = |id: &str| service.instances.iter().find(|new| new.id == id);

@@ -65,6 +65,11 @@ impl RegisteredInstance {
         self.weights.contains_key(owner.as_str())
     }
 
+    /// The owner whose weight applies.
+    pub(super) fn weight_owner(&self) -> Option<SettingOwner> {
+        self.weights.keys().filter_map(|owner| owner.parse().ok()).max()
+    }
+
     /// As a manifest would name it, without a default weight that it does not own.
     pub(super) fn exported(&self) -> Value {
         let mut instance = json!({"id": self.id, "url": self.url});
@@ -86,8 +91,13 @@ pub(super) struct Ownership {
 }
 
 impl Ownership {
-    pub(super) fn is_operators(&self, field: &str) -> bool {
-        self.owners.get(field).is_some_and(|owner| owner == SettingOwner::Operator.as_str())
+    /// Whether the service or an operator has set the field.
+    pub(super) fn is_set_by_others(&self, field: &str) -> bool {
+        let own = self.overridden.get(SettingOwner::Registration.as_str());
+        let names: &[&str] = if field == "timing" { &["cron", "every_seconds"] } else { &[field] };
+
+        self.owners.get(field).is_some_and(|owner| owner != SettingOwner::Manifest.as_str())
+            || own.is_some_and(|values| names.iter().any(|name| values.get(name).is_some()))
     }
 }
 

@@ -62,20 +62,32 @@ fn pruning_refuses_an_empty_file_a_missing_label_and_a_topic_that_others_use() {
     }
 }
 
-#[test]
-fn pruning_refuses_what_an_operator_or_another_manifest_has_set() {
-    let by_operator = json!({"service": "mail", "label": "shop", "owners": {"subscribed": "operator"}});
-    for (subscription, cause) in [
-        (json!({"service": "mail", "label": "other"}), "while the manifest other subscribes it to alerts"),
-        (by_operator, "message-hub topics unsubscribe alerts mail"),
-    ] {
-        let topics = from_value(json!([{"name": "alerts", "subscriptions": [subscription]}])).unwrap();
-        let registry = Registry::new(vec![from_value(service("mail", Some("shop"))).unwrap()], topics);
+/// What a file of `shop` prunes if it has `mail` only with `keeps_service`, and never its subscription.
+fn pruned_subscription(subscription: &Value, keeps_service: bool) -> Result<Vec<String>, String> {
+    let topics = from_value(json!([{"name": "alerts", "subscriptions": [subscription]}])).unwrap();
+    let registry = Registry::new(vec![from_value(service("mail", Some("shop"))).unwrap()], topics);
+    let name = if keeps_service { "mail" } else { "other" };
 
-        let error =
-            prune::deletions(&parse("label: shop\ntopics: [other]").unwrap(), &registry).err().unwrap();
-        assert!(error.contains(cause), "{error}");
-    }
+    let changes = prune::deletions(&parse(&format!("label: shop\nservices: {{{name}: {{}}}}"))?, &registry)?;
+    Ok(changes.iter().map(ToString::to_string).collect())
+}
+
+#[test]
+fn pruning_refuses_a_service_that_another_manifest_subscribes() {
+    let error = pruned_subscription(&json!({"service": "mail", "label": "other"}), false).unwrap_err();
+    assert!(error.contains("while the manifest other subscribes it to alerts"), "{error}");
+}
+
+#[test]
+fn pruning_only_takes_the_label_from_a_subscription_that_its_service_has_made_too() {
+    let mut subscription = json!({"service": "mail", "label": "shop", "owners": {"subscribed": "manifest"}});
+    assert_eq!(pruned_subscription(&subscription, true).unwrap(), ["- subscription alerts/mail"]);
+
+    subscription["overridden"] = json!({"registration": {"subscribed": true}});
+    assert_eq!(
+        pruned_subscription(&subscription, true).unwrap(),
+        ["~ subscription alerts/mail\n    - label: \"shop\""]
+    );
 }
 
 #[test]
@@ -101,6 +113,7 @@ fn a_mistake_is_refused_with_its_place() {
         ("services: {a: {url: !env URL}}", "line 1: tags"),
         ("label:\u{a0}a", "line 1 has a non-breaking space"),
         ("services: {a: {subscriptions: [t]}}", "`name: value` at line 1"),
+        ("services: {a: {subscriptions: {t: {message_types: ['a, b']}}}}", "an item of its own"),
         ("topics: a", "`[a, b]` at line 1"),
         ("services: {a: {name: b}}", "services.a.name"),
         ("services: {a: {subscriptions: {t: {message_type: [x]}}}}", "message_type"),

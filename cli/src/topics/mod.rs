@@ -74,7 +74,8 @@ enum Command {
     Unset {
         #[command(flatten)]
         name: SubscriptionName,
-        /// message_types, metadata, metadata.NAME, or subscribed to leave the subscription to its other owners.
+        /// message_types, metadata, metadata.NAME, or subscribed to leave the subscription to its other
+        /// owners.
         #[arg(required = true, value_name = "FIELD")]
         fields: Vec<String>,
     },

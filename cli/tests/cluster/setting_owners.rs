@@ -169,6 +169,10 @@ async fn an_operators_commands_change_only_what_they_name_until_it_is_unset() ->
     expected["schedules"]["count"] =
         json!({"every_seconds": 3_600, "message": before["schedules"]["count"]["message"]});
     expected["access"]["moves"]["senders"] = json!([{"service": "hr"}]);
+    expected["x-owners"]["stock"]["subscriptions.moves.message_types"] = "operator".into();
+    expected["x-owners"]["stock"]["instances.canary.weight"] = "operator".into();
+    expected["x-owners"]["schedules.count"]["timing"] = "operator".into();
+    expected["x-owners"]["access.moves"]["senders"] = "operator".into();
     assert_eq!(user.succeed("export --label warehouse").await?, expected);
     assert_eq!(user.succeed("apply -f hub.yaml").await?, json!([]));
 

@@ -3891,7 +3891,11 @@ export interface components {
     /**
      * @description Some fields of a schedule. `null` gives a field back. `cron`, `time_zone` and `every_seconds` have one owner together, and so have the members of `message`.
      * @example {
-     *       "cron": "0 4 * * *"
+     *       "cron": "0 4 * * *",
+     *       "message": {
+     *         "message_type": "report.build",
+     *         "target_service": "demo"
+     *       }
      *     }
      */
     SchedulePatch: {

@@ -251,7 +251,9 @@ impl Model {
             Call::Remove(Caller { owner, .. }, target) => {
                 let is_removed =
                     |one| one == target || (one, target) == (Target::Subscription, Target::Service);
-                self.decided.retain(|(one, by), _| !is_removed(*one) || *by > owner);
+                let gives_back = owner == Owner::Manifest && target != Target::Service;
+                self.decided
+                    .retain(|(one, by), _| !is_removed(*one) || *by > owner || (gives_back && *by < owner));
                 self.labels.retain(|one, _| !is_removed(*one) || owner == Owner::Registration);
             }
         }

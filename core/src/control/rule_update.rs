@@ -9,7 +9,7 @@ use super::services::{check_formats, invalid};
 use super::{AccessCommand, Command, Formats, Refusal, State, access};
 use crate::access::{AccessRule, RuleField, RuleValues};
 use crate::id::ServiceName;
-use crate::ownership::{Change, Conflict, Labelled, Owned, Update};
+use crate::ownership::{Change, Conflict, Labelled, Owned, Resource as _, Update};
 
 /// Creates, changes or deletes an access rule. Needs [`Formats::V0_7`]. Replies as `PutRule` or `DeleteRule`
 /// do.
@@ -68,14 +68,18 @@ pub(super) fn apply(state: &mut State, command: &RuleUpdate) -> Result<CachedRep
     let name = &command.name;
     let (rule, owned) = state.resolve_rule(command)?;
 
-    // A removal keeps no values: an operator's `report` would switch off the next rule of this name.
-    let is_changed = if command.update.change == Change::Remove {
-        state.rule_owners.remove(name);
-        state.access.0.remove(name).is_some()
-    } else {
+    let is_changed = if command.update.change != Change::Remove {
         let is_new = access::put_rule(state, name, &rule).map_err(invalid)?;
         state.rule_owners.insert(name.clone(), Arc::new(owned));
         is_new
+    } else if owned.values.applied().is_complete() {
+        // What a manifest gives back only allows more, so no backfill loses its reach.
+        state.rule_owners.insert(name.clone(), Arc::new(owned));
+        state.access.0.insert(name.clone(), Arc::new(rule)).is_some()
+    } else {
+        // An operator's `report` ends with the rule: it would switch off the next rule of this name.
+        state.rule_owners.remove(name);
+        state.access.0.remove(name).is_some()
     };
     Ok(CachedReply::Changed(is_changed.into()))
 }

@@ -9,7 +9,7 @@ use super::services::{check_formats, invalid};
 use super::{Command, Formats, Refusal, ScheduleChange, ScheduleCommand, State, schedules};
 use crate::error::FieldError;
 use crate::id::{ScheduleName, ServiceName};
-use crate::ownership::{Change, Fields as _, Labelled, Owned, Owner, Update};
+use crate::ownership::{Change, Fields as _, Labelled, Owned, Owner, Resource as _, Update};
 use crate::schedule::{Definition, Refused, Schedule, ScheduleField, ScheduleValues};
 use crate::time::Timestamp;
 
@@ -132,14 +132,19 @@ pub(super) fn apply(state: &mut State, command: &ScheduleUpdate) -> Result<Cache
         return Err(Refused::TooMany.into());
     }
 
+    store(state, schedule, owned);
+    Ok(CachedReply::Schedule { name: name.clone(), created })
+}
+
+fn store(state: &mut State, schedule: Schedule, owned: Labelled<ScheduleValues>) {
+    let name = schedule.name.clone();
     if is_locked(&owned) {
         state.disabled_schedules.insert(name.clone(), schedule.definition.message.sender.clone());
     } else {
-        state.disabled_schedules.remove(name);
+        state.disabled_schedules.remove(&name);
     }
     state.schedules.insert(name.clone(), Arc::new(schedule));
-    state.schedule_owners.insert(name.clone(), Arc::new(owned));
-    Ok(CachedReply::Schedule { name: name.clone(), created })
+    state.schedule_owners.insert(name, Arc::new(owned));
 }
 
 fn delete(state: &mut State, command: &ScheduleUpdate) -> Result<CachedReply, Refusal> {
@@ -151,6 +156,14 @@ fn delete(state: &mut State, command: &ScheduleUpdate) -> Result<CachedReply, Re
         return Err(Refused::Missing.into());
     }
 
+    if rest.values.applied().is_complete() {
+        let (mut schedule, owned) = state.resolve_schedule(command)?;
+        Arc::make_mut(&mut schedule.definition).label = None;
+        store(state, schedule, owned);
+        return Ok(CachedReply::Done);
+    }
+
+    let rest = rest.above(update.owner);
     state.schedules.remove(name);
     if !is_locked(&rest) {
         state.disabled_schedules.remove(name);

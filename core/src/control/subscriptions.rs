@@ -113,7 +113,11 @@ pub(super) fn apply(state: &mut State, command: &SubscriptionUpdate) -> Result<C
         if rest == old {
             return Err(Refusal::NoSubscription);
         }
-        topics::unsubscribe(state, topic, service);
+        if rest.values.applied().subscribed && state.subscription(topic, service).is_some() {
+            topics::store(state, topic, service, applied(&rest));
+        } else {
+            topics::unsubscribe(state, topic, service);
+        }
         store(state, topic, service, rest);
         return Ok(CachedReply::Done);
     }

@@ -90,12 +90,16 @@ pub(super) fn subscribe(
         return Err(Refusal::TooManySubscribers);
     }
     let label = subscription.label.clone().or_else(|| subscribers.get(service)?.label.clone());
-    let old =
-        subscribers.insert(service.clone(), Arc::new(Subscription { label, ..(**subscription).clone() }));
-    if old.is_some_and(|old| !old.has_same_filters(subscription)) {
+    store(state, topic, service, Arc::new(Subscription { label, ..(**subscription).clone() }));
+    Ok(is_new)
+}
+
+/// Stores a subscription as it is.
+pub(super) fn store(state: &mut State, topic: &ServiceName, service: &ServiceName, new: Arc<Subscription>) {
+    let old = state.subscriptions.entry(topic.clone()).or_default().insert(service.clone(), Arc::clone(&new));
+    if old.is_some_and(|old| !old.has_same_filters(&new)) {
         backfills::forget_reach(state, topic, service);
     }
-    Ok(is_new)
 }
 
 /// Returns whether the subscription existed. The table holds no empty entry.

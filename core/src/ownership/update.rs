@@ -79,7 +79,8 @@ pub enum Change<T, F> {
         /// The fields that it gives back.
         unset: Vec<F>,
     },
-    /// Removes the whole, with the values of the lower owners.
+    /// Removes the whole, with the values of the lower owners. A manifest removes only its own, so that the
+    /// result is the same before and after the service's next start.
     Remove,
 }
 
@@ -119,6 +120,10 @@ impl<T: Resource> Update<T, T::Field> {
             }
             Change::Replace(given) => values.replace(*owner, given.clone(), &[]),
             Change::Patch { set, unset } => values.patch(*owner, set, unset.iter().cloned()),
+            Change::Remove if *owner == Owner::Manifest => {
+                values.replace(*owner, T::default(), &[]);
+                return Ok(Labelled { values, label: None });
+            }
             Change::Remove => return old.removed_by(*owner),
         }
 

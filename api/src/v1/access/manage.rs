@@ -126,7 +126,7 @@ async fn set(
     let name = update.name.clone();
     let (rule, owned) = state.resolve_rule(&update)?;
     require_valid(state, &name, &rule)?;
-    let warnings = owners::warnings(&update.update, &owned.values);
+    let warnings = owners::warnings(state, &update.update, &state.rule_values(&name).values, &owned.values);
 
     let command = update.into_command(state)?;
     let work = async {

@@ -1,4 +1,4 @@
-//! The bodies that set and patch a schedule: their description for the OpenAPI document, and how they are read.
+//! The bodies that set and patch a schedule: how the OpenAPI document describes them, and how they are read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,10 +67,10 @@ pub(super) struct ScheduleInput<'a> {
     pub(super) label: Option<Arc<str>>,
 }
 
-/// Some fields of a schedule. `null` gives a field back. `cron`, `time_zone` and `every_seconds` have one owner
-/// together, and so have the members of `message`.
+/// Some fields of a schedule. `null` gives a field back. `cron`, `time_zone` and `every_seconds` have one
+/// owner together, and so have the members of `message`.
 #[derive(ToSchema)]
-#[schema(example = json!({"cron": "0 4 * * *"}))]
+#[schema(example = json!({"cron": "0 4 * * *", "message": {"target_service": "demo", "message_type": "report.build"}}))]
 #[expect(dead_code, reason = "it only describes the body")]
 pub(super) struct SchedulePatch {
     /// A cron expression. The time zone stays unless it is named.

@@ -347,7 +347,11 @@ async fn set(
     action: Option<&'static str>,
 ) -> Result<Response, Problem> {
     let (preview, owned) = state.resolve_schedule(&command)?;
-    let warnings = owners::warnings(&command.update, &owned.values);
+    let before = state.schedule_values(&command.name).values;
+    // An operator's decision to enable or disable lasts in any case, or is refused.
+    let is_switch = matches!(action, Some("schedule.enable" | "schedule.disable"));
+    let warnings =
+        if is_switch { Vec::new() } else { owners::warnings(state, &command.update, &before, &owned.values) };
 
     let ChangeResult { index, reply } = match action {
         Some(action) => propose(hub, change, action, &preview.name, command.into_command(state)?).await?,

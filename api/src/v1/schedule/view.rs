@@ -73,7 +73,8 @@ pub(super) struct ScheduleView<'a> {
     /// The newest run that was left out.
     #[serde(skip_serializing_if = "Option::is_none")]
     last_skip: Option<ScheduleSkipView>,
-    /// Where `cron` may not mean what it does in other programs, and what another owner overrides of a change.
+    /// Where `cron` may not mean what it does in other programs, and what another owner overrides of a
+    /// change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub(super) warnings: Vec<String>,

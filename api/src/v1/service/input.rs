@@ -7,7 +7,7 @@ use hub_core::error::FieldError;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::{CheckKind, MAX_INSTANCES, Service, TargetUrl, UrlError};
 use hub_types::enums::{HealthCheckKind, SettingOwner};
-use hub_types::service_settings::{ServiceSettings, SettingsPatch};
+use hub_types::service_settings::{Metadata, ServiceSettings, SettingsPatch};
 use serde_json::value::RawValue;
 
 use super::settings_input;
@@ -80,7 +80,11 @@ fn read_patch(reader: &mut Reader<'_, '_, '_>, old: Option<&Service>) -> Setting
         reader.has("health_check") && !reader.nulls().iter().any(|name| name.starts_with("health_check"));
     let current = old.map(Service::effective_settings).unwrap_or_default();
 
+    // With nothing to merge it into, it stays as it was written.
+    let metadata = if current.metadata.is_none() { reader.value("metadata") } else { None };
+
     let mut patch = settings_input::read_patch(reader, &current);
+    patch.set.metadata = metadata.map(|given| Metadata(given.to_owned())).or(patch.set.metadata);
     if names_check && old.is_none_or(|old| old.health_check.kind == CheckKind::None) {
         patch.set.health_check.kind.get_or_insert(HealthCheckKind::Http);
     }

@@ -7,12 +7,17 @@ use hub_types::enums::SettingOwner;
 use hub_types::service_settings::{Setting, SettingsPatch};
 
 use crate::hub::Hub;
-use crate::v1::owners::{does_not_apply, stays};
+use crate::v1::owners::{NOT_LASTING, does_not_apply, stays};
 
 /// One sentence for each, about the service as the update has left it.
 pub(super) fn warnings(hub: &Hub, service: &Service, update: &ServiceUpdate) -> Vec<String> {
     let mut warnings = overridden(service, update);
     warnings.extend(overridden_weights(service, update));
+
+    let sets_weight = update.instances.iter().any(|(.., weight)| matches!(weight, WeightChange::Set(_)));
+    if sets_weight && update.owner == SettingOwner::Operator && !hub.view.current().owns_all_values() {
+        warnings.push(format!("`weight`: {NOT_LASTING}"));
+    }
 
     // A worker would log at every start what only somebody else can correct.
     let owners = service.owners.iter().flat_map(|owned| owned.settings.owners());

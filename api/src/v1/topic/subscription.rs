@@ -139,7 +139,8 @@ async fn set(
     let (subscription, owned) = state.resolve_subscription(&command)?;
     authorize_strict(&state, change, &id, &subscription)?;
     let mut view = subscription_view(&state, service, &subscription, &owned.values);
-    view.warnings = owners::warnings(&command.update, &owned.values);
+    let before = state.subscription_values(topic, service).values;
+    view.warnings = owners::warnings(&state, &command.update, &before, &owned.values);
 
     if let Some(request) = &command.backfill {
         change.caller.require_any(&[Scope::TopicsManage, Scope::ClusterAdmin])?;
