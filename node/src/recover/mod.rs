@@ -73,8 +73,8 @@ impl RecoveryReport {
 /// interrupted, it must be run again: until then, the folder does not start.
 ///
 /// # Errors
-/// The folder is in use, belongs to no cluster, has less than its database, another voter answers, or the disk
-/// fails.
+/// The folder is in use, belongs to no cluster, has less than its database, another voter answers, or the
+/// disk fails.
 pub async fn recover(data: &Path, now: Timestamp, action: Action) -> Result<RecoveryReport, CodedError> {
     let nothing = || CodedError::new(code::CONFIG, format!("{} holds no node of a cluster", data.display()));
     if !data.is_dir() {
