@@ -1,27 +1,31 @@
-//! A strict JSON scanner over raw text (RFC 8259): it finds out whether the text is well formed, how deeply
-//! it is nested, and which members the outermost object has.
+//! Finds out whether a text is well-formed JSON (RFC 8259), how deeply it is nested, and which members the
+//! outermost object has. No tree is built and nothing recurses, so depth costs no stack, and half a surrogate
+//! pair or a number beyond `f64` is as good as any other value.
 //!
-//! It builds no tree and does not recurse, so hostile depth costs nothing, and the text stays exactly as
-//! received. Every replica checks registrations with it and has to come to the same result, so it does not
-//! depend on a library's version.
+//! `serde_json` checks the syntax. The depth and the members are found here: it does not tell the depth of a
+//! value that it skips, and its `RawValue` refuses objects with a name that it has reserved. Every replica
+//! checks registrations with this module and has to come to the same result, so the tests pin the results
+//! against a new version of the library.
 
+use std::io::Read as _;
 use std::ops::Range;
+
+use serde::Deserialize as _;
+use serde::de::IgnoredAny;
+use serde_json::Deserializer;
+use serde_json::value::RawValue;
 
 /// The type of the outermost value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RootKind {
-    /// `{…}`
     Object,
-    /// `[…]`
     Array,
     /// A string, a number, `true`, `false` or `null`.
     Scalar,
 }
 
-/// What a scan found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JsonShape {
-    /// The outermost value.
     pub root: RootKind,
     /// Deepest nesting of arrays and objects; 0 for a scalar.
     pub depth: usize,
@@ -32,18 +36,13 @@ pub struct JsonShape {
 /// Why text was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
-    /// Not JSON.
     #[error("is not JSON at byte {at}")]
     Malformed {
         /// The byte at which reading failed.
         at: usize,
     },
-    /// Nested deeper than the limit.
     #[error("is nested deeper than {limit} levels")]
-    TooDeep {
-        /// The limit.
-        limit: usize,
-    },
+    TooDeep { limit: usize },
 }
 
 /// The JSON pointer (RFC 6901) of a member of the outermost object.
@@ -71,219 +70,99 @@ pub fn line_and_column(text: &str, at: usize) -> (usize, usize) {
     (line + 1, column + 1)
 }
 
-/// Scans one JSON value. Nesting deeper than `limit` ends the scan with an error.
+/// Scans one JSON value. Of a syntax error and nesting deeper than `limit`, the earlier one is reported.
 pub fn scan(text: &str, limit: usize) -> Result<JsonShape, JsonError> {
     scan_first(text, limit, usize::MAX)
 }
 
 /// Like [`scan`], but lists only the first `max_members` members.
 pub fn scan_first(text: &str, limit: usize, max_members: usize) -> Result<JsonShape, JsonError> {
-    let mut scanner = Scanner { bytes: text.as_bytes(), position: 0, open: Vec::new(), limit, max_depth: 0 };
-    let mut members = Vec::new();
-    let mut name = 0..0;
-    let mut value_start = 0;
-    scanner.skip_whitespace();
-    let root = match scanner.peek() {
+    if serde_json::from_str::<IgnoredAny>(text).is_ok() {
+        return shape(text.as_bytes(), limit, max_members);
+    }
+    let at = error_offset(text);
+    shape(text.as_bytes().get(..at).unwrap_or_default(), limit, 0)?;
+    Err(JsonError::Malformed { at })
+}
+
+/// The bytes of the string, number or literal with which the text begins.
+pub(crate) fn scalar_length(text: &str) -> serde_json::Result<usize> {
+    <&RawValue>::deserialize(&mut Deserializer::from_str(text)).map(|value| value.get().len())
+}
+
+/// The last byte that `serde_json` reads of a malformed text, or the text's length if it ends too early. The
+/// column in its errors does not serve: for some errors, it is that of the byte before the wrong one.
+fn error_offset(text: &str) -> usize {
+    let mut input = text.as_bytes().chain(b" ".as_slice());
+    let _malformed = serde_json::from_reader::<_, IgnoredAny>(&mut input);
+    let (unread, unread_padding) = input.into_inner();
+    text.len().saturating_sub(unread.len() + unread_padding.len())
+}
+
+/// Follows the brackets of a text that `serde_json` has read.
+fn shape(text: &[u8], limit: usize, max_members: usize) -> Result<JsonShape, JsonError> {
+    let root = match text.trim_ascii_start().first() {
         Some(b'{') => RootKind::Object,
         Some(b'[') => RootKind::Array,
         _ => RootKind::Scalar,
     };
-    let mut expect = Expect::Value;
+    let mut shape = JsonShape { root, depth: 0, members: Vec::new() };
+    let mut open = 0_usize;
+    let mut last_string = 0..0;
+    // The name of the member that is being read, and the offset after its colon.
+    let mut member = None;
+
+    let mut at = 0;
+    while let Some(byte) = text.get(at) {
+        if open == 1
+            && matches!(byte, b',' | b'}')
+            && let Some((name, value_start)) = member.take()
+        {
+            shape.members.push((name, trim(text, value_start..at)));
+        }
+        match byte {
+            b'"' => {
+                last_string = at..string_end(text, at + 1)?;
+                at = last_string.end;
+                continue;
+            }
+            b':' if open == 1 && shape.members.len() < max_members => {
+                member = Some((last_string.clone(), at + 1));
+            }
+            b'[' | b'{' if open == limit => return Err(JsonError::TooDeep { limit }),
+            b'[' | b'{' => {
+                open += 1;
+                shape.depth = shape.depth.max(open);
+            }
+            b']' | b'}' => open = open.saturating_sub(1),
+            _ => {}
+        }
+        at += 1;
+    }
+    Ok(shape)
+}
+
+fn trim(text: &[u8], range: Range<usize>) -> Range<usize> {
+    let padded = text.get(range.clone()).unwrap_or_default();
+    range.end - padded.trim_ascii_start().len()..range.start + padded.trim_ascii_end().len()
+}
+
+/// The offset after the closing quote of the string whose content begins at `at`.
+fn string_end(text: &[u8], mut at: usize) -> Result<usize, JsonError> {
     loop {
-        scanner.skip_whitespace();
-        let start = scanner.position;
-        let at_top = scanner.open.as_slice() == b"{";
-        match expect {
-            Expect::Name | Expect::NameOrEnd => {
-                if matches!(expect, Expect::NameOrEnd) && scanner.eat(b'}') {
-                    scanner.open.pop();
-                    expect = Expect::Next;
-                    continue;
-                }
-                scanner.string()?;
-                name = if at_top { start..scanner.position } else { name };
-                scanner.skip_whitespace();
-                scanner.expect(b':')?;
-                scanner.skip_whitespace();
-                value_start = if at_top { scanner.position } else { value_start };
-                expect = Expect::Value;
-            }
-            Expect::ValueOrEnd if scanner.eat(b']') => {
-                scanner.open.pop();
-                expect = Expect::Next;
-            }
-            Expect::Value | Expect::ValueOrEnd => expect = scanner.value()?,
-            Expect::Next => {
-                if at_top && value_start > 0 && members.len() < max_members {
-                    let end = trimmed_end(text, value_start..start);
-                    members.push((name.clone(), value_start..end));
-                    value_start = 0;
-                }
-                match scanner.next()? {
-                    Some(next) => expect = next,
-                    None => return Ok(JsonShape { root, depth: scanner.max_depth, members }),
+        let rest = text.get(at..).unwrap_or_default();
+        at += memchr::memchr2(b'"', b'\\', rest).unwrap_or(rest.len());
+        match text.get(at..) {
+            // `serde_json` reads all four digits before it notices a wrong one.
+            Some([b'\\', b'u', digits @ ..]) => {
+                if let Some(wrong) = digits.iter().take(4).position(|digit| !digit.is_ascii_hexdigit()) {
+                    return Err(JsonError::Malformed { at: at + 2 + wrong });
                 }
             }
+            Some([b'\\', ..]) => {}
+            _ => return Ok(at + 1),
         }
-    }
-}
-
-/// The bytes of the string, number or literal with which the text begins.
-pub(crate) fn scalar_length(text: &str) -> Result<usize, JsonError> {
-    let mut scanner =
-        Scanner { bytes: text.as_bytes(), position: 0, open: Vec::new(), limit: 0, max_depth: 0 };
-    scanner.value()?;
-    Ok(scanner.position)
-}
-
-fn trimmed_end(text: &str, range: Range<usize>) -> usize {
-    text.get(range.clone()).map_or(range.end, |value| range.start + value.trim_end().len())
-}
-
-#[derive(Clone, Copy)]
-enum Expect {
-    Value,
-    ValueOrEnd,
-    Name,
-    NameOrEnd,
-    Next,
-}
-
-struct Scanner<'a> {
-    bytes: &'a [u8],
-    position: usize,
-    open: Vec<u8>,
-    limit: usize,
-    max_depth: usize,
-}
-
-impl Scanner<'_> {
-    fn peek(&self) -> Option<u8> {
-        self.bytes.get(self.position).copied()
-    }
-
-    fn eat(&mut self, byte: u8) -> bool {
-        let found = self.peek() == Some(byte);
-        self.position += usize::from(found);
-        found
-    }
-
-    fn expect(&mut self, byte: u8) -> Result<(), JsonError> {
-        if self.eat(byte) { Ok(()) } else { Err(self.malformed()) }
-    }
-
-    const fn malformed(&self) -> JsonError {
-        JsonError::Malformed { at: self.position }
-    }
-
-    fn skip_whitespace(&mut self) {
-        while matches!(self.peek(), Some(b' ' | b'\t' | b'\n' | b'\r')) {
-            self.position += 1;
-        }
-    }
-
-    /// Reads a scalar, or opens an array or object.
-    fn value(&mut self) -> Result<Expect, JsonError> {
-        match self.peek() {
-            Some(open @ (b'{' | b'[')) => {
-                self.position += 1;
-                self.open.push(open);
-                self.max_depth = self.max_depth.max(self.open.len());
-                if self.open.len() > self.limit {
-                    return Err(JsonError::TooDeep { limit: self.limit });
-                }
-                return Ok(if open == b'{' { Expect::NameOrEnd } else { Expect::ValueOrEnd });
-            }
-            Some(b'"') => self.string()?,
-            Some(b't') => self.literal(b"true")?,
-            Some(b'f') => self.literal(b"false")?,
-            Some(b'n') => self.literal(b"null")?,
-            _ => self.number()?,
-        }
-        Ok(Expect::Next)
-    }
-
-    /// After a value: a comma, the end of the open array or object, or the end of the text (`None`).
-    fn next(&mut self) -> Result<Option<Expect>, JsonError> {
-        let Some(open) = self.open.last().copied() else {
-            return if self.position == self.bytes.len() { Ok(None) } else { Err(self.malformed()) };
-        };
-        let (close, more) = if open == b'{' { (b'}', Expect::Name) } else { (b']', Expect::Value) };
-        if self.eat(b',') {
-            return Ok(Some(more));
-        }
-        self.expect(close)?;
-        self.open.pop();
-        Ok(Some(Expect::Next))
-    }
-
-    fn literal(&mut self, word: &[u8]) -> Result<(), JsonError> {
-        word.iter().try_for_each(|byte| self.expect(*byte))
-    }
-
-    fn string(&mut self) -> Result<(), JsonError> {
-        self.expect(b'"')?;
-        loop {
-            let rest = self.bytes.get(self.position..).unwrap_or_default();
-            let is_plain = |byte: &u8| *byte >= 0x20 && *byte != b'"' && *byte != b'\\';
-            self.position += rest.iter().position(|byte| !is_plain(byte)).unwrap_or(rest.len());
-            match self.peek() {
-                Some(b'"') => {
-                    self.position += 1;
-                    return Ok(());
-                }
-                Some(b'\\') => {
-                    self.position += 1;
-                    self.escape()?;
-                }
-                _ => return Err(self.malformed()),
-            }
-        }
-    }
-
-    fn escape(&mut self) -> Result<(), JsonError> {
-        match self.peek() {
-            Some(b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't') => {
-                self.position += 1;
-                Ok(())
-            }
-            Some(b'u') => {
-                self.position += 1;
-                for _ in 0..4 {
-                    if !self.peek().is_some_and(|byte| byte.is_ascii_hexdigit()) {
-                        return Err(self.malformed());
-                    }
-                    self.position += 1;
-                }
-                Ok(())
-            }
-            _ => Err(self.malformed()),
-        }
-    }
-
-    fn digits(&mut self) -> Result<(), JsonError> {
-        if !self.peek().is_some_and(|byte| byte.is_ascii_digit()) {
-            return Err(self.malformed());
-        }
-        while self.peek().is_some_and(|byte| byte.is_ascii_digit()) {
-            self.position += 1;
-        }
-        Ok(())
-    }
-
-    fn number(&mut self) -> Result<(), JsonError> {
-        self.eat(b'-');
-        if !self.eat(b'0') {
-            self.digits()?;
-        }
-        if self.eat(b'.') {
-            self.digits()?;
-        }
-        if self.eat(b'e') || self.eat(b'E') {
-            let _ = self.eat(b'+') || self.eat(b'-');
-            self.digits()?;
-        }
-        Ok(())
+        at += 2;
     }
 }
 

@@ -1,4 +1,4 @@
-//! The scanner against `serde_json`.
+//! What a scan finds. Replicas of different versions must agree on it, so these results never change.
 
 use hub_core::json::{JsonError, RootKind, line_and_column, scan};
 use proptest::prelude::*;
@@ -45,26 +45,62 @@ proptest! {
             .map(|map| map.iter().map(|(name, value)| (name.clone(), value.clone())).collect()).unwrap_or_default();
         prop_assert_eq!(found, there);
     }
+}
 
-    #[test]
-    fn agrees_on_what_is_json(text in r#"[\[\]{},:"\\ 0-9eE+.\-a-u]{0,12}"#) {
-        let theirs = serde_json::from_str::<Box<serde_json::value::RawValue>>(&text).is_ok();
-        prop_assert_eq!(scan(&text, 128).is_ok(), theirs, "{}", text);
-    }
-
-    #[test]
-    fn agrees_on_damaged_json(value in value(), at: prop::sample::Index, with in "[\\[\\]{},:\"\\\\ 0-9a-f\n]") {
-        let mut chars: Vec<char> = serde_json::to_string(&value).unwrap().chars().collect();
-        let at = at.index(chars.len());
-        chars.splice(at..=at, with.chars());
-        let text: String = chars.into_iter().collect();
-        let theirs = serde_json::from_str::<Box<serde_json::value::RawValue>>(&text).is_ok();
-        prop_assert_eq!(scan(&text, 128).is_ok(), theirs, "{}", text);
+#[test]
+fn members_are_listed_as_they_are_written() {
+    for (name, value, depth) in [
+        (r#""\ud83d""#, r#""\udc00\ud83d""#, 1),
+        (r#""a""#, "[1e999, -1.5E-400, 123456789012345678901234567890123456789012]", 2),
+        (r#"":,}\"\\""#, r#""[{\\u12""#, 1),
+        (r#""""#, r#"{"$serde_json::private::RawValue": {"b": 1, "c": 2}}"#, 3),
+    ] {
+        let text = format!("\r\n{{ {name}\t: {value} ,{name}:{value}}} ");
+        let shape = scan(&text, depth).unwrap();
+        let found: Vec<_> =
+            shape.members.into_iter().map(|(name, value)| (&text[name], &text[value])).collect();
+        assert_eq!((shape.depth, found), (depth, vec![(name, value); 2]));
     }
 }
 
 #[test]
-fn hostile_depth_costs_nothing() {
+fn malformed_json_is_refused_at_its_first_wrong_byte() {
+    for (text, at) in [
+        ("", 0),
+        (" \n", 2),
+        ("\u{feff}1", 0),
+        ("\u{c}1", 0),
+        ("1 2", 2),
+        ("01", 1),
+        ("-", 1),
+        ("--", 1),
+        ("1.", 2),
+        ("1e+", 3),
+        ("1ee", 2),
+        ("nul", 3),
+        ("NaN", 0),
+        ("[1,]", 3),
+        ("[1}", 2),
+        (r#"{"a":1,}"#, 7),
+        ("{1:2}", 1),
+        ("\"a", 2),
+        ("\"a\tb\"", 2),
+        (r#""\x""#, 2),
+        (r#""\u1G34""#, 4),
+        (r#""\u1""#, 4),
+    ] {
+        assert_eq!(scan(text, 128), Err(JsonError::Malformed { at }), "{text:?}");
+    }
+}
+
+#[test]
+fn the_earlier_of_two_errors_is_reported() {
+    assert_eq!(scan("[[x", 1), Err(JsonError::TooDeep { limit: 1 }));
+    assert_eq!(scan("[1[[", 1), Err(JsonError::Malformed { at: 2 }));
+}
+
+#[test]
+fn depth_costs_no_stack() {
     let text = "[".repeat(1 << 20);
     assert_eq!(scan(&text, 128), Err(JsonError::TooDeep { limit: 128 }));
     assert_eq!(scan(&text, usize::MAX), Err(JsonError::Malformed { at: 1 << 20 }));
