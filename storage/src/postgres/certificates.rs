@@ -1,5 +1,5 @@
 //! The TLS parameters of a connection URL, and the files that they name. The files are read here, because
-//! sqlx overlooks blocks that are indented or follow a byte order mark.
+//! sqlx reads neither DER nor UTF-16, and overlooks a block that follows a byte order mark.
 //!
 //! sqlx trusts only the authorities that it gets from here: see `support/webpki-roots`.
 
@@ -80,15 +80,15 @@ impl TlsOptions {
 async fn read_pem(
     parameter: &str,
     source: &str,
-    normalize: fn(&[u8]) -> Result<String, PemError>,
+    to_pem: fn(&[u8]) -> Result<String, PemError>,
 ) -> Result<String, String> {
     if source.trim_start().starts_with("-----BEGIN") {
-        return normalize(source.as_bytes()).map_err(|error| format!("{parameter} cannot be used: {error}"));
+        return to_pem(source.as_bytes()).map_err(|error| format!("{parameter} cannot be used: {error}"));
     }
     let bytes = tokio::fs::read(source)
         .await
         .map_err(|error| format!("{parameter}: {source} cannot be read: {error}"))?;
-    normalize(&bytes).map_err(|error| format!("{parameter}: {source} cannot be used: {error}"))
+    to_pem(&bytes).map_err(|error| format!("{parameter}: {source} cannot be used: {error}"))
 }
 
 #[cfg(test)]
@@ -100,7 +100,7 @@ mod tests {
     /// Two blocks, of which sqlx would overlook the first.
     fn saved(label: &str) -> String {
         let block = format!("-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n");
-        format!("\u{feff}  {block}{block}")
+        format!("\u{feff}{block}{block}")
     }
 
     /// How many PEM blocks sqlx gets for `sslrootcert`, `sslcert` and `sslkey`.

@@ -1,9 +1,10 @@
 //! How a port treats encryption, and what follows from that. Pure.
 
-use std::str::FromStr;
+use strum::{EnumString, IntoStaticStr};
 
 /// How a port treats encryption.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, EnumString, IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Mode {
     /// Plain connections only.
     #[default]
@@ -17,9 +18,7 @@ pub enum Mode {
 /// The protocol of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WireProtocol {
-    /// Plain text.
     Plain,
-    /// TLS.
     Tls,
 }
 
@@ -27,14 +26,9 @@ impl Mode {
     /// All of them, weakest first.
     pub const ALL: [Self; 3] = [Self::Off, Self::Allow, Self::Require];
 
-    /// Its name in settings and interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Off => "off",
-            Self::Allow => "allow",
-            Self::Require => "require",
-        }
+        self.into_str()
     }
 
     /// Whether the port serves such a connection.
@@ -54,14 +48,6 @@ impl Mode {
             Self::Allow if was_plaintext => WireProtocol::Plain,
             Self::Allow | Self::Require => WireProtocol::Tls,
         }
-    }
-}
-
-impl FromStr for Mode {
-    type Err = ();
-
-    fn from_str(text: &str) -> Result<Self, ()> {
-        Self::ALL.into_iter().find(|mode| mode.as_str() == text).ok_or(())
     }
 }
 
@@ -115,7 +101,7 @@ mod tests {
 
     #[test]
     fn words_are_read_as_they_are_written() {
-        assert!(Mode::ALL.iter().all(|mode| mode.as_str().parse() == Ok(*mode)));
-        assert_eq!("on".parse::<Mode>(), Err(()));
+        assert!(Mode::ALL.iter().all(|mode| mode.into_str().parse() == Ok(*mode)));
+        assert!("on".parse::<Mode>().is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Reads certificates and keys from files, in all the forms in which people save and join them.
+//! Reads certificates and keys from files: PEM in UTF-8 or UTF-16, or DER.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -6,14 +6,12 @@ use hub_types::parse;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// Why a text holds nothing of use.
+/// Why a file holds nothing of use.
 #[derive(Debug, thiserror::Error)]
 pub enum PemError {
-    /// No certificate in it.
     #[error("it holds no certificate (a block that begins with -----BEGIN CERTIFICATE-----)")]
     NoCertificate,
-    /// No private key in it.
-    #[error("it holds no private key (a block that begins with -----BEGIN PRIVATE KEY-----)")]
+    #[error("it holds no private key (a block whose first line is exactly -----BEGIN PRIVATE KEY-----)")]
     NoKey,
     /// A server cannot ask for the password.
     #[error("the private key is encrypted; store it without a password: openssl pkey -in KEY -out NEW_KEY")]
@@ -21,7 +19,9 @@ pub enum PemError {
     /// Certificate and key in one file, mostly with a password.
     #[error("it is a PKCS#12 archive; take out what is in it: openssl pkcs12 -in FILE -nodes -out NEW.pem")]
     Archive,
-    /// A block is cut off or garbled.
+    /// The parser skips such a block like a comment, so a chain would silently lose a certificate.
+    #[error("a block is damaged: its BEGIN and END lines must each stand alone, without indentation")]
+    SkippedBlock,
     #[error("a block is damaged: {0}")]
     Damaged(#[source] pem::Error),
 }
@@ -44,12 +44,15 @@ pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemErr
         Some(DerKind::Key) => return Err(PemError::NoCertificate),
         None => {}
     }
-    let found: Result<Vec<_>, _> =
-        CertificateDer::pem_slice_iter(normalize(&decode_text(bytes))?.as_bytes()).collect();
-    match found {
-        Ok(found) if found.is_empty() => Err(PemError::NoCertificate),
-        Ok(found) => Ok(found),
-        Err(error) => Err(PemError::Damaged(error)),
+    let text = decode_text(bytes);
+    let found: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes())
+        .collect::<Result<_, _>>()
+        .map_err(PemError::Damaged)?;
+    let begun = text.matches("BEGIN CERTIFICATE").count() - text.matches("BEGIN CERTIFICATE REQUEST").count();
+    match found.len() {
+        count if count < begun => Err(PemError::SkippedBlock),
+        0 => Err(PemError::NoCertificate),
+        _ => Ok(found),
     }
 }
 
@@ -85,7 +88,7 @@ pub fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
     if ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"].iter().any(|mark| text.contains(mark)) {
         return Err(PemError::EncryptedKey);
     }
-    PrivateKeyDer::from_pem_slice(normalize(&text)?.as_bytes()).map_err(|error| match error {
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
         pem::Error::NoItemsFound => PemError::NoKey,
         error => PemError::Damaged(error),
     })
@@ -129,42 +132,6 @@ fn decode_text(bytes: &[u8]) -> String {
     parse::text(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), Into::into)
 }
 
-/// Returns only the blocks, with each mark on a line of its own. In real files, marks are indented or joined
-/// to the text around them, their hyphens have become dashes, or line ends are written as `\n`, as in JSON.
-/// The parser would overlook such blocks.
-fn normalize(text: &str) -> Result<String, PemError> {
-    let text =
-        text.replace("\\r", "").replace("\\n", "\n").replace(['\u{2013}', '\u{2014}', '\u{2212}'], "--");
-    let is_kept = |name: &&str| name.ends_with("CERTIFICATE") || name.ends_with("KEY");
-    let mut tidy = String::with_capacity(text.len());
-    let mut open = None;
-    for line in text.lines() {
-        // Before the first hyphens there is no mark.
-        for (place, part) in line.split("--").enumerate() {
-            let part = part.trim_matches(|c: char| c == '-' || c.is_whitespace());
-            let mark = |word| part.strip_prefix(word).filter(|_| place > 0).filter(is_kept);
-            if let Some(name) = mark("BEGIN ") {
-                // The end of the block before was lost.
-                if let Some(label) = open.replace(name) {
-                    return Err(truncated_block(label));
-                }
-                tidy.extend(["-----BEGIN ", name, "-----\n"]);
-            } else if let (Some(_), Some(name)) = (open, mark("END ")) {
-                open = None;
-                tidy.extend(["-----END ", name, "-----\n"]);
-            } else if open.is_some() && !part.is_empty() {
-                tidy.extend(part.split_whitespace());
-                tidy.push('\n');
-            }
-        }
-    }
-    open.map_or(Ok(tidy), |label| Err(truncated_block(label)))
-}
-
-fn truncated_block(label: &str) -> PemError {
-    PemError::Damaged(pem::Error::MissingSectionEnd { end_marker: label.as_bytes().to_vec() })
-}
-
 #[cfg(test)]
 mod tests {
     use rcgen::{CertificateParams, KeyPair};
@@ -191,20 +158,13 @@ mod tests {
             format!("{key}{certificate}"),
             certificate.trim_end().to_owned(),
             certificate.replace('\n', "\r"),
-            certificate.lines().map(|line| format!("    {line}\n")).collect(),
-            certificate.replace('\n', " "),
-            certificate.replace('\n', "\\n"),
-            certificate.replace("-----", "\u{2014}\u{2013}-"),
         ];
         for way in ways {
             assert_eq!(certificates(way.as_bytes()).unwrap().len(), 1, "{way}");
         }
-        for joined in
-            [[certificate.as_str(), &certificate].concat(), [certificate.trim_end(), &certificate].concat()]
-        {
-            assert_eq!(certificates(joined.as_bytes()).unwrap().len(), 2);
-            assert_eq!(authorities(joined.as_bytes()).unwrap().matches("BEGIN CERTIFICATE").count(), 2);
-        }
+        let joined = certificate.repeat(2);
+        assert_eq!(certificates(joined.as_bytes()).unwrap().len(), 2);
+        assert_eq!(authorities(joined.as_bytes()).unwrap().matches("BEGIN CERTIFICATE").count(), 2);
         let wide: Vec<u8> =
             format!("\u{feff}{certificate}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         let der = certificates(certificate.as_bytes()).unwrap().remove(0);
@@ -220,6 +180,23 @@ mod tests {
     }
 
     #[test]
+    fn no_certificate_of_a_chain_is_skipped_in_silence() {
+        let (certificate, _) = pair();
+        for first in [
+            format!("{}\n", &certificate[..certificate.len() / 2]),
+            certificate.trim_end().to_owned(),
+            format!("\n\u{feff}{certificate}"),
+            certificate.lines().map(|line| format!("    {line}\n")).collect(),
+            certificate.replace('\n', " ") + "\n",
+            certificate.replace('\n', "\\n") + "\n",
+            certificate.replace("-----", "\u{2014}\u{2013}-"),
+        ] {
+            let error = certificates(format!("{first}{certificate}").as_bytes()).unwrap_err();
+            assert!(error.to_string().starts_with("a block is damaged"), "{first}: {error}");
+        }
+    }
+
+    #[test]
     fn keys_come_in_three_forms() {
         let body = "AAAA\n";
         for (name, form) in [("PRIVATE KEY", 8), ("RSA PRIVATE KEY", 1), ("EC PRIVATE KEY", 0)] {
@@ -230,10 +207,7 @@ mod tests {
                 _ => 0,
             };
             assert_eq!(found, form, "{name}");
-            assert_eq!(
-                private_key_pem(text.replace("-----BEGIN", "\u{feff}  -----BEGIN").as_bytes()).unwrap(),
-                text
-            );
+            assert_eq!(private_key_pem(format!("\u{feff}{text}").as_bytes()).unwrap(), text);
         }
     }
 
@@ -243,9 +217,7 @@ mod tests {
         assert!(matches!(certificates(key.as_bytes()), Err(PemError::NoCertificate)));
         assert!(matches!(private_key(certificate.as_bytes()), Err(PemError::NoKey)));
         let cut = &certificate[..certificate.len() / 2];
-        for cut in [cut.to_owned(), format!("{cut}\n{certificate}")] {
-            assert!(matches!(certificates(cut.as_bytes()), Err(PemError::Damaged(_))));
-        }
+        assert!(matches!(certificates(cut.as_bytes()), Err(PemError::Damaged(_))));
         let archive = [0x30, 0x04, 0x02, 0x01, 0x03, 0x30];
         assert!(matches!(certificates(&archive), Err(PemError::Archive)));
         assert!(matches!(private_key(&archive), Err(PemError::Archive)));
