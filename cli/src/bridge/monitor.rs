@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use message_hub_client::source;
-use prometheus::{IntCounter, IntGauge, Opts, Registry};
+use prometheus::{
+    IntCounter, Opts, Registry, register_int_counter_with_registry, register_int_gauge_with_registry,
+};
 
 use crate::daemon::{Health, Refusals};
 use crate::output;
@@ -32,17 +34,16 @@ impl RouteMonitor {
         unreported: Arc<Refusals>,
     ) -> prometheus::Result<Self> {
         let opts = |metric: &str, help: &str| Opts::new(metric, help).const_label("route", &name);
-        let register = |opts| {
-            let counter = IntCounter::with_opts(opts)?;
-            registry.register(Box::new(counter.clone())).map(|()| counter)
-        };
+        let register = |opts: Opts| register_int_counter_with_registry!(opts, registry);
         let counter = |metric, help| register(opts(metric, help));
         let dropped = |field| {
             let help = "Messages that have lost a field, because their route lacks the option for it.";
             register(opts("hub_bridge_dropped_fields_total", help).const_label("field", field))
         };
-        let ready = IntGauge::with_opts(opts("hub_bridge_ready", "1 while the route works."))?;
-        registry.register(Box::new(ready.clone()))?;
+        let ready = register_int_gauge_with_registry!(
+            opts("hub_bridge_ready", "1 while the route works."),
+            registry
+        )?;
 
         Ok(Self {
             health: Arc::new(Health::new(ready)),

@@ -8,7 +8,11 @@ use hub_core::stats::STUCK_AFTER;
 use hub_storage::outgoing::{RowChanges, Summary};
 use message_hub_client::{RelayReportInput, source};
 use parking_lot::Mutex;
-use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+use prometheus::{
+    Gauge, IntCounter, IntCounterVec, Registry, register_gauge_with_registry,
+    register_int_counter_vec_with_registry, register_int_counter_with_registry,
+    register_int_gauge_with_registry,
+};
 use tokio::sync::Notify;
 
 use super::saga::{IGNORED_REASONS, Ignored};
@@ -31,34 +35,28 @@ pub(super) struct Monitor {
 
 impl Monitor {
     pub(super) fn new() -> prometheus::Result<Self> {
-        let ready = IntGauge::new("hub_relay_ready", "1 if the last round succeeded.")?;
-        let oldest = Gauge::new(
+        let registry = Registry::new();
+        let counter = |name: &str, help: &str| register_int_counter_with_registry!(name, help, registry);
+
+        let ready =
+            register_int_gauge_with_registry!("hub_relay_ready", "1 if the last round succeeded.", registry)?;
+        let oldest = register_gauge_with_registry!(
             "hub_relay_oldest_row_seconds",
             "Age of the first row of the table; 0 if it is empty.",
+            registry
         )?;
-        let sent = IntCounter::new("hub_relay_sent_total", "Rows that the hub has accepted.")?;
-        let expired =
-            IntCounter::new("hub_relay_expired_total", "Rows that have expired before they were sent.")?;
-        let refused =
-            IntCounter::new("hub_relay_refused_total", "Refusals of rows, including those of retries.")?;
-        let ignored = IntCounterVec::new(
-            Opts::new(
-                "hub_relay_ignored_total",
-                "Rows about sagas that were deleted without an effect, by reason.",
-            ),
+        let sent = counter("hub_relay_sent_total", "Rows that the hub has accepted.")?;
+        let expired = counter("hub_relay_expired_total", "Rows that have expired before they were sent.")?;
+        let refused = counter("hub_relay_refused_total", "Refusals of rows, including those of retries.")?;
+        let ignored = register_int_counter_vec_with_registry!(
+            "hub_relay_ignored_total",
+            "Rows about sagas that were deleted without an effect, by reason.",
             &["reason"],
+            registry
         )?;
         for reason in IGNORED_REASONS {
             ignored.with_label_values(&[reason]);
         }
-
-        let registry = Registry::new();
-        registry.register(Box::new(ready.clone()))?;
-        registry.register(Box::new(oldest.clone()))?;
-        registry.register(Box::new(sent.clone()))?;
-        registry.register(Box::new(expired.clone()))?;
-        registry.register(Box::new(refused.clone()))?;
-        registry.register(Box::new(ignored.clone()))?;
 
         Ok(Self {
             registry,
