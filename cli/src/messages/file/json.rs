@@ -1,5 +1,8 @@
 //! Finds the messages in JSON text: one on each line, the elements of arrays, or indented objects as `jq`
 //! prints them. Files of these kinds may follow each other.
+//!
+//! `serde_json::StreamDeserializer` does not serve: it holds a whole array in memory, knows no comments, and
+//! ends at the first malformed message, whereas the others must still be sent.
 
 use super::text::{TextReader, is_line_end};
 use super::{Entry, NOT_UTF8, ReadError, too_long};

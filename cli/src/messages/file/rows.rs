@@ -1,5 +1,6 @@
 //! Splits CSV into rows and cells. The `csv` crate is not used, because it accepts any quoting: after a
-//! missing quote, it would merge rows without an error.
+//! missing quote, it would merge rows without an error. Nor does it tell which cells had quotes, and only
+//! those keep the blanks around their text.
 
 use super::text::{TextReader, is_line_end};
 use super::{NOT_UTF8, ReadError, too_long};
