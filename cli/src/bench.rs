@@ -7,14 +7,12 @@ use std::time::Duration;
 use futures::future::OptionFuture;
 use hub_devtools::bench::{self, Harness, HarnessOptions};
 use hub_devtools::pluralize;
-use hub_storage::postgres::SetupError;
 use indicatif::ProgressBar;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::Value;
 
 use super::arg_parsers::{self, Addresses};
 use super::args::OutputArgs;
-use super::bench_compare::{self, CompareArgs};
 use super::bench_job::{Command, Job, job};
 use super::dev_database::TemporaryCopy;
 use super::dev_settings::{database_url, for_nodes, ignored, warn_ignored};
@@ -28,20 +26,11 @@ memory is refused. Exit code 1 if anything accepted was lost."
 )]
 pub(super) struct Args {
     #[command(subcommand)]
-    task: Task,
+    command: Command,
     #[command(flatten)]
     place: ClusterArgs,
     #[command(flatten)]
     output: OutputArgs,
-}
-
-/// What is measured.
-#[derive(Debug, clap::Subcommand)]
-enum Task {
-    #[command(flatten)]
-    One(Command),
-    /// Measures this program and others in turn, and sets their figures side by side.
-    Compare(CompareArgs),
 }
 
 /// Where it is measured.
@@ -60,8 +49,7 @@ struct ClusterArgs {
     /// Any setting, for every node; may be given several times.
     #[arg(long, global = true, value_name = "SECTION.KEY=VALUE")]
     set: Vec<String>,
-    /// PostgreSQL as the message store of the nodes. The measured messages stay in it, except with `compare`,
-    /// which creates and removes a database of its own on that server.
+    /// PostgreSQL as the message store of the nodes. The measured messages stay in it.
     #[arg(long, global = true, value_name = "URL")]
     database_url: Option<SecretString>,
     /// RabbitMQ as the delivery queue of the nodes, beside --database-url.
@@ -84,29 +72,6 @@ struct ClusterArgs {
     receiver: IpAddr,
 }
 
-impl ClusterArgs {
-    /// `compare` starts clusters of its own, some of one node and some of three, all with the default
-    /// settings.
-    fn check_for_compare(&self) -> Result<(), Failure> {
-        let given = [
-            ("--nodes", self.nodes.is_some()),
-            ("--url", !self.urls.is_empty()),
-            ("--raft-profile", self.raft_profile.is_some()),
-            ("--set", !self.set.is_empty()),
-            (
-                "--rabbitmq-url without --database-url",
-                self.rabbitmq_url.is_some() && self.database_url.is_none(),
-            ),
-            ("--redis-url", self.redis_url.is_some()),
-            ("--waiting-sagas", self.waiting_sagas.is_some()),
-        ];
-        match given.into_iter().find(|(_, is_given)| *is_given) {
-            Some((name, _)) => Err(Failure::Usage(format!("bench compare does not support {name}"))),
-            None => Ok(()),
-        }
-    }
-}
-
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = Output::new(args.output.output);
     let mut cluster = args.place;
@@ -125,21 +90,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         );
     }
 
-    match &args.task {
-        Task::One(command) => run_one(command, cluster, output, &mut stop).await,
-        Task::Compare(compare) => {
-            cluster.check_for_compare()?;
-            let servers = (cluster.database_url, cluster.rabbitmq_url);
-            let comparison = compare.comparison(cluster.data, cluster.receiver, servers)?;
-            let shown = unless_stopped(&mut stop, bench_compare::run(&comparison, output)).await;
-            let cleared = unless_stopped(&mut stop, comparison.clear()).await;
-            if let (Some(Err(error)), None | Some(Err(_))) = (&cleared, &shown) {
-                output::note(&format!("warning: the database of the comparison may be left: {error}"));
-            }
-            shown.ok_or_else(stopped)??;
-            cleared.ok_or_else(stopped)?.map_err(to_failure)
-        }
-    }
+    run_one(&args.command, cluster, output, &mut stop).await
 }
 
 /// The result of `work`; `None` if it is stopped before it ends. Nodes that it has started then end, and
@@ -290,11 +241,6 @@ async fn run_job(
             let report = bench::run(harness, job, &|text| progress.report(text)).await.map_err(to_failure)?;
             (report.lines(), serde_json::to_value(&report), report.lost)
         }
-        Job::Aged(job) => {
-            let report =
-                bench::run_aged(harness, job, &|text| progress.report(text)).await.map_err(to_failure)?;
-            (report.lines(), serde_json::to_value(&report), report.lost)
-        }
         Job::Backlog(job) => {
             let report =
                 bench::run_backlog(harness, job, &|text| progress.report(text)).await.map_err(to_failure)?;
@@ -327,24 +273,21 @@ async fn run_job(
     Ok(JobReport { lines, document, lost })
 }
 
-pub(super) fn to_failure(error: bench::Error) -> Failure {
+fn to_failure(error: bench::Error) -> Failure {
     match error {
         bench::Error::Usage(_) | bench::Error::InMemoryFileSystem { .. } => Failure::Usage(error.to_string()),
-        bench::Error::Database(cause) if matches!(cause.downcast_ref(), Some(SetupError::Url(_))) => {
-            Failure::Usage(cause.to_string())
-        }
         bench::Error::Call(error) => Failure::Client(error),
         error => Failure::failed(error),
     }
 }
 
 /// Reports progress: a spinner for people, lines for a log.
-pub(super) struct Progress {
+struct Progress {
     bar: ProgressBar,
 }
 
 impl Progress {
-    pub(super) fn new() -> Self {
+    fn new() -> Self {
         if !output::is_stderr_terminal() {
             return Self { bar: ProgressBar::hidden() };
         }
@@ -353,7 +296,7 @@ impl Progress {
         Self { bar }
     }
 
-    pub(super) fn report(&self, text: &str) {
+    fn report(&self, text: &str) {
         if self.bar.is_hidden() {
             output::note(text);
         } else {
@@ -361,28 +304,7 @@ impl Progress {
         }
     }
 
-    pub(super) fn finish(&self) {
+    fn finish(&self) {
         self.bar.finish_and_clear();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::arguments;
-
-    #[test]
-    fn compare_ignores_no_option_in_silence() {
-        let cluster = |more: &[&str]| {
-            let line = [&["compare", "--data", "/data"][..], more].concat();
-            arguments::<Args>(&line).unwrap().place
-        };
-        assert!(cluster(&[]).check_for_compare().is_ok());
-        for (name, value) in
-            [("--set", "raft.profile=fast"), ("--nodes", "3"), ("--rabbitmq-url", "amqp://broker")]
-        {
-            let error = cluster(&[name, value]).check_for_compare().unwrap_err();
-            assert!(error.to_string().contains(name) && error.exit() == Exit::Usage, "{error}");
-        }
     }
 }

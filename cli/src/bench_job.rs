@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use hub_devtools::bench::{
-    AgedOptions, BacklogOptions, FailoverOptions, Handler, IdempotencyKeys, IsolationOptions, Operation,
-    SteadyOptions, TransactionsOptions,
+    BacklogOptions, FailoverOptions, Handler, IdempotencyKeys, IsolationOptions, Operation, SteadyOptions,
+    TransactionsOptions,
 };
 
 use super::{Failure, cluster, dev, time_args};
@@ -95,22 +95,6 @@ pub(super) enum Command {
         /// Stop waiting when nothing has arrived for this long.
         #[arg(long, default_value = "30s", value_parser = time_args::parse_duration, value_name = "DURATION")]
         quiet: Duration,
-    },
-    /// Fills the nodes with history; measures a restart, an absence, the replacement of a node and a backup,
-    /// under load.
-    Aged {
-        /// Size of each node's database. The disk needs room for one more, and for the logs.
-        #[arg(long, default_value = "500MB", value_parser = hub_core::parse::size, value_name = "SIZE")]
-        size: u64,
-        /// Messages a second during the measurements.
-        #[arg(long, default_value_t = 300.0, value_parser = dev::parse_rate, value_name = "PER_SECOND")]
-        rate: f64,
-        /// How long a node is away.
-        #[arg(long, default_value = "1m", value_parser = time_args::parse_duration, value_name = "DURATION")]
-        absence: Duration,
-        /// Approximate content size, in bytes.
-        #[arg(long, default_value_t = 4_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000), value_name = "N")]
-        content_bytes: u32,
     },
     /// The same load with all targets healthy, and with one that hangs; measures the effect on the others.
     Isolation(IsolationArgs),
@@ -278,7 +262,6 @@ impl From<KeyForm> for IdempotencyKeys {
 /// What to do once the nodes are up.
 pub(super) enum Job {
     Steady(SteadyOptions),
-    Aged(AgedOptions),
     Backlog(BacklogOptions),
     Failover(FailoverOptions),
     Isolation(IsolationOptions),
@@ -326,15 +309,6 @@ pub(super) fn job(command: &Command, receiver: IpAddr) -> Result<(Job, usize, bo
                 idle_timeout: *quiet,
             };
             return Ok((Job::Backlog(job), (*targets).into(), false));
-        }
-        Command::Aged { size, rate, absence, content_bytes } => {
-            let job = AgedOptions {
-                size: *size,
-                rate: *rate,
-                absence: *absence,
-                content_bytes: *content_bytes as usize,
-            };
-            return Ok((Job::Aged(job), 4, true));
         }
         Command::Isolation(args) => {
             let job = IsolationOptions {

@@ -47,6 +47,17 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // They start nodes as processes.
     ("hub-devtools", &["hub-core", "hub-outbound", "hub-platform", "message-hub-client"]),
     (
+        "hub-bench",
+        &[
+            "hub-core",
+            "hub-devtools",
+            "hub-platform",
+            "hub-storage",
+            "message-hub-client",
+            "hub-test-servers",
+        ],
+    ),
+    (
         "message-hub",
         &[
             "hub-types",

@@ -198,7 +198,7 @@ async fn measure_listing(
     Ok(latencies.quantiles())
 }
 
-pub(super) fn merge_failures(all: &mut BTreeMap<String, u64>, new: BTreeMap<String, u64>) {
+pub fn merge_failures(all: &mut BTreeMap<String, u64>, new: BTreeMap<String, u64>) {
     for (reason, count) in new {
         *all.entry(reason).or_default() += count;
     }

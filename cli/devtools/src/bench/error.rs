@@ -42,9 +42,6 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
-    /// The database of a comparison cannot be created, used or removed.
-    #[error(transparent)]
-    Database(Box<dyn std::error::Error + Send + Sync>),
     /// The arguments cannot be used.
     #[error("{0}")]
     Usage(String),
@@ -54,11 +51,4 @@ pub enum Error {
     /// The cluster did not reach a state in time.
     #[error("{0}")]
     Timeout(String),
-}
-
-impl Error {
-    /// Wraps an error of a [`BenchDatabase`](super::BenchDatabase).
-    pub fn database(error: impl std::error::Error + Send + Sync + 'static) -> Self {
-        Self::Database(Box::new(error))
-    }
 }

@@ -176,7 +176,7 @@ pub async fn run(
 }
 
 /// The position of the node that leads a group.
-pub(super) async fn leader(harness: &mut Harness, group: &str) -> Result<usize, Error> {
+pub async fn leader(harness: &mut Harness, group: &str) -> Result<usize, Error> {
     let leader = harness.view().await?.leader(group);
     let leader = leader.and_then(|id| harness.own_cluster().ok()?.position(id));
     leader.ok_or_else(|| Error::Timeout(format!("{group} has no leader")))

@@ -326,7 +326,7 @@ impl Harness {
     }
 
     /// The resources that each of our own nodes has used so far; empty if the system does not count them.
-    pub(super) fn usage(&self) -> Vec<ProcessUsage> {
+    pub fn usage(&self) -> Vec<ProcessUsage> {
         if !HAS_PROCESS_USAGE {
             return Vec::new();
         }
@@ -336,7 +336,7 @@ impl Harness {
     }
 
     /// The resources that each of our own nodes has used since `before`.
-    pub(super) async fn used_since(&self, before: &[ProcessUsage]) -> Vec<NodeUsage> {
+    pub async fn used_since(&self, before: &[ProcessUsage]) -> Vec<NodeUsage> {
         let view = self.view().await.ok();
         let used = |(position, (before, now)): (usize, (&ProcessUsage, ProcessUsage))| {
             let id = self.cluster.as_ref().and_then(|cluster| cluster.node_id(position));
@@ -359,7 +359,7 @@ impl Harness {
     ///
     /// # Errors
     /// When no node answers.
-    pub(crate) async fn view(&self) -> Result<ClusterView, Error> {
+    pub async fn view(&self) -> Result<ClusterView, Error> {
         Ok(self.client.send(Call::get("/api/v1/cluster")).await?.json()?)
     }
 

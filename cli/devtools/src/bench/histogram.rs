@@ -57,7 +57,7 @@ pub struct Quantiles {
 }
 
 /// The median of sorted values: with an even number of them, the mean of the two in the middle.
-pub(super) fn median(sorted: &[f64]) -> Option<f64> {
+pub fn median(sorted: &[f64]) -> Option<f64> {
     let last = sorted.len().checked_sub(1)?;
     Some(sorted.get(last / 2)?.midpoint(*sorted.get(sorted.len() / 2)?))
 }

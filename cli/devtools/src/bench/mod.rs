@@ -1,15 +1,12 @@
 //! The load generator: drives real nodes, receives what they deliver, and keeps a ledger of every message.
 
-mod aged;
 mod backlog;
 mod branches;
-mod compare;
 mod connection;
 mod consumers;
 mod content;
 mod data_dir;
 mod error;
-mod etcd;
 mod failover;
 mod harness;
 mod histogram;
@@ -24,16 +21,14 @@ mod transactions;
 mod verify;
 mod waiting_sagas;
 
-pub use aged::{AgedOptions, AgedReport, run as run_aged};
-pub use backlog::{BacklogOptions, BacklogReport, run as run_backlog};
-pub use compare::{BenchDatabase, CompareOptions, CompareReport, Comparison};
+pub use backlog::{BacklogOptions, BacklogReport, merge_failures, run as run_backlog};
 pub use connection::{Connection, Origin};
 pub use content::incompressible_text;
 pub use data_dir::TempDataDir;
 pub use error::Error;
-pub use failover::{FailoverOptions, FailoverReport, run as run_failover};
+pub use failover::{FailoverOptions, FailoverReport, leader, run as run_failover};
 pub use harness::{Harness, HarnessOptions};
-pub use histogram::Quantiles;
+pub use histogram::{Quantiles, median};
 pub use hub_platform::FileSystem;
 pub use isolation::{IsolationOptions, IsolationReport, run as run_isolation};
 pub use keys::IdempotencyKeys;
@@ -41,6 +36,6 @@ pub use ledger::{Ledger, SharedLedger, Totals};
 pub use load::{Load, LoadClient, LoadResult};
 pub use receiver::{Handler, Receiver};
 pub use report::{NodeUsage, Report};
-pub use steady::{Operation, SteadyOptions, run};
+pub use steady::{Operation, SteadyOptions, clients, message_id, run};
 pub use transactions::{TransactionsOptions, TransactionsReport, run as run_transactions};
 pub use waiting_sagas::{WaitingSagasReport, run as start_waiting_sagas};

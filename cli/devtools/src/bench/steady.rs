@@ -231,7 +231,7 @@ fn report(harness: &Harness, options: &SteadyOptions, outcome: &LoadResult, deli
 ///
 /// # Errors
 /// When an address is not plain http.
-pub(super) fn clients(harness: &Harness, options: &SteadyOptions) -> Result<Vec<Client>, Error> {
+pub fn clients(harness: &Harness, options: &SteadyOptions) -> Result<Vec<Client>, Error> {
     let path = match options.operation {
         Operation::Messages
         | Operation::Topic
@@ -276,7 +276,7 @@ fn own_service(client: usize) -> String {
 }
 
 /// One client of any subject.
-pub(super) struct Client {
+pub struct Client {
     connection: Connection,
     path: Uri,
     operation: Operation,
@@ -442,7 +442,7 @@ struct MessageRef {
 }
 
 /// The id in the answer to one message.
-pub(super) fn message_id(body: &[u8]) -> Option<u128> {
+pub fn message_id(body: &[u8]) -> Option<u128> {
     serde_json::from_slice::<MessageRef>(body).ok().map(|accepted| accepted.id.as_u128())
 }
 

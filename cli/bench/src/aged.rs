@@ -7,18 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use hub_core::parse;
 use hub_core::size::format_bytes;
+use hub_devtools::bench::{
+    Error, FileSystem, Harness, IdempotencyKeys, Load, LoadClient, Operation, SharedLedger, SteadyOptions,
+    clients, incompressible_text, leader, merge_failures, message_id,
+};
+use hub_devtools::note;
 use message_hub_client::{Call, Client, source};
 use serde::Serialize;
 use serde_json::json;
-
-use super::backlog::merge_failures;
-use super::content::incompressible_text;
-use super::failover::leader;
-use super::steady::{clients, message_id};
-use super::{
-    Error, FileSystem, Harness, IdempotencyKeys, Load, LoadClient, Operation, SharedLedger, SteadyOptions,
-};
 
 const ROUND_DURATION: Duration = Duration::from_secs(1);
 /// The load goes on for this long after an event, while the nodes write back and delete what it has left.
@@ -32,17 +30,26 @@ const BATCH_BYTES: usize = 400_000;
 /// Rounds without growth after which the store counts as full.
 const MAX_STALLED_ROUNDS: u32 = 30;
 
-/// How an aged cluster is measured.
-#[derive(Clone, Copy, Debug)]
-pub struct AgedOptions {
-    /// The size to which each node's database is filled, in bytes.
-    pub size: u64,
-    /// Messages a second during the events.
-    pub rate: f64,
+#[derive(Debug, clap::Args)]
+pub(crate) struct AgedOptions {
+    /// Size of each node's database. The disk needs room for one more, and for the logs.
+    #[arg(long, default_value = "500MB", value_parser = parse::size)]
+    size: u64,
+    /// Messages a second during the measurements.
+    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..=1_000_000), value_name = "PER_SECOND")]
+    rate: u32,
     /// How long a node is away.
-    pub absence: Duration,
-    /// Approximate content size.
-    pub content_bytes: usize,
+    #[arg(long, default_value = "1m", value_parser = parse::duration, value_name = "DURATION")]
+    absence: Duration,
+    /// Approximate content size, in bytes.
+    #[arg(long, default_value_t = 4_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000), value_name = "N")]
+    content_bytes: u32,
+    /// Nodes to start.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=9), value_name = "N")]
+    pub(crate) nodes: u8,
+    /// Any setting, for every node; may be given several times. Paths must be absolute.
+    #[arg(long, value_name = "SECTION.KEY=VALUE")]
+    pub(crate) set: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -89,15 +96,14 @@ impl std::fmt::Display for DiskUsage {
     }
 }
 
-/// The result of the measurement.
 #[derive(Clone, Debug, Serialize)]
-pub struct AgedReport {
+pub(crate) struct AgedReport {
     subject: &'static str,
     database_bytes: u64,
     events: Vec<EventReport>,
     accepted: u64,
     /// Messages accepted that never arrived.
-    pub lost: u64,
+    pub(crate) lost: u64,
     duplicated: u64,
     /// Sends during the events without a 2xx, by reason. They are not repeated.
     failures: BTreeMap<String, u64>,
@@ -106,8 +112,7 @@ pub struct AgedReport {
 
 impl AgedReport {
     /// The lines of the table.
-    #[must_use]
-    pub fn lines(&self) -> Vec<(String, String)> {
+    pub(crate) fn lines(&self) -> Vec<(String, String)> {
         let mut lines =
             vec![("subject", self.subject.to_owned()), ("database", format_bytes(self.database_bytes))];
         for report in &self.events {
@@ -129,26 +134,18 @@ impl AgedReport {
     }
 }
 
-/// Runs the measurement; `progress` gets progress messages.
-///
 /// # Errors
 /// When the store does not reach its size, or a node does not come back.
-pub async fn run(
-    harness: &mut Harness,
-    options: &AgedOptions,
-    progress: &dyn Fn(&str),
-) -> Result<AgedReport, Error> {
-    if harness.own_cluster()?.nodes().len() < 3 || !harness.view().await?.groups.contains_key("messages") {
-        return Err(Error::Usage(
-            "this measurement needs at least three nodes with the built-in store".to_owned(),
-        ));
+pub(crate) async fn run(harness: &mut Harness, options: &AgedOptions) -> Result<AgedReport, Error> {
+    if !harness.view().await?.groups.contains_key("messages") {
+        return Err(Error::Usage("this measurement needs the built-in store".to_owned()));
     }
-    let database_bytes = fill(harness, options, progress).await?;
+    let database_bytes = fill(harness, options).await?;
 
     let mut events = Vec::new();
     let mut failures = BTreeMap::new();
     for event in [Event::Restart, Event::Absence, Event::Replacement, Event::Backup] {
-        progress(event.title());
+        note(event.title());
         events.push(measure(harness, event, options, &mut failures).await?);
     }
 
@@ -167,15 +164,15 @@ pub async fn run(
 }
 
 /// Delivers messages until the database has its size, and returns that.
-async fn fill(harness: &mut Harness, options: &AgedOptions, progress: &dyn Fn(&str)) -> Result<u64, Error> {
+async fn fill(harness: &mut Harness, options: &AgedOptions) -> Result<u64, Error> {
     let database = data_folder(harness, 0)?.join("messages").join("db");
     let batches = SteadyOptions {
-        operation: Operation::Batch((BATCH_BYTES / options.content_bytes).clamp(1, 100)),
+        operation: Operation::Batch((BATCH_BYTES / options.content_bytes as usize).clamp(1, 100)),
         clients: harness.targets.len(),
         duration: ROUND_DURATION,
         warm_up: Duration::ZERO,
         rate: None,
-        content_bytes: options.content_bytes,
+        content_bytes: options.content_bytes as usize,
         keys: IdempotencyKeys::Sdk,
         deliver: true,
         idle_timeout: IDLE_TIMEOUT,
@@ -202,7 +199,7 @@ async fn fill(harness: &mut Harness, options: &AgedOptions, progress: &dyn Fn(&s
             )));
         }
         size = grown;
-        progress(&format!("filled {} of {}", format_bytes(size), format_bytes(options.size)));
+        note(&format!("filled {} of {}", format_bytes(size), format_bytes(options.size)));
     }
     Ok(size)
 }
@@ -220,7 +217,9 @@ async fn measure(
 
     let mut others = harness.own_cluster()?.urls();
     let node_client = harness.client.only(others.remove(node));
-    let body = json!({ "target_service": harness.targets.first(), "message_type": "bench", "content": incompressible_text(options.content_bytes) });
+    let content = incompressible_text(options.content_bytes as usize);
+    let body =
+        json!({ "target_service": harness.targets.first(), "message_type": "bench", "content": content });
     let sender = |url| Sender {
         client: harness.client.only(url).once(),
         body: body.to_string(),
@@ -232,7 +231,8 @@ async fn measure(
     let load = async {
         let mut slowest_ms = 0.0_f64;
         while !is_over.get() {
-            let round = Load { duration: ROUND_DURATION, rate: Some(options.rate) }.run(&mut senders).await?;
+            let round =
+                Load { duration: ROUND_DURATION, rate: Some(options.rate.into()) }.run(&mut senders).await?;
             slowest_ms = slowest_ms.max(round.latency.max_ms);
             merge_failures(failures, round.failures);
         }

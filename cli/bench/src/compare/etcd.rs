@@ -5,13 +5,12 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use hub_devtools::bench::{Error, Load, LoadClient, TempDataDir};
 use tokio::process::{Child, Command};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
-
-use super::{Error, Load, LoadClient, TempDataDir};
 
 const MEMBERS: usize = 3;
 /// The size of a value in bytes: as for messages.

@@ -1,75 +1,70 @@
 //! Compares programs: makes the same measurements with each in turn, for several rounds.
 
+mod etcd;
 mod metric;
 mod table;
 mod trial;
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use secrecy::SecretString;
-pub use table::CompareReport;
-
-use self::metric::{Measurement, Metric};
-use self::trial::{Store, Trial, Workload};
-use super::data_dir::TempDataDir;
-use super::{
-    Error, Handler, Harness, HarnessOptions, etcd, run, run_backlog, run_failover, run_isolation,
+use hub_core::parse;
+use hub_devtools::bench::{
+    Error, Harness, HarnessOptions, TempDataDir, run, run_backlog, run_failover, run_isolation,
     run_transactions,
 };
+use hub_devtools::note;
+use hub_storage::postgres::ScratchDatabase;
+use message_hub_client::source;
+use secrecy::SecretString;
+
+use self::metric::{Measurement, Metric};
+use self::table::CompareReport;
+use self::trial::{Store, Trial, Workload};
 
 /// How long a new node gets to finish its start before it counts as idle.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// Keeps the queues of a measurement apart from those of a cluster on the same broker.
 const QUEUE_PREFIX: &str = "message-hub-bench";
 
-/// What is compared.
-#[derive(Clone, Debug)]
-pub struct CompareOptions {
-    /// The programs, each a version of the hub.
-    pub programs: Vec<PathBuf>,
-    /// The program of etcd, as a peer for writes that a majority stores.
-    pub etcd: Option<PathBuf>,
+#[derive(Debug, clap::Args)]
+pub(crate) struct CompareOptions {
+    /// Another version of the program; may be given several times.
+    #[arg(long, value_name = "PROGRAM")]
+    against: Vec<PathBuf>,
+    /// The program of etcd, as a peer: three members that store values of the same size.
+    #[arg(long, value_name = "PROGRAM")]
+    etcd: Option<PathBuf>,
+    /// A PostgreSQL server, on which each measurement gets a database of its own. Paths in the URL must be
+    /// absolute.
+    #[arg(long = "database-url", value_name = "URL")]
+    database: Option<SecretString>,
     /// A RabbitMQ server, for measurements with PostgreSQL.
-    pub rabbitmq: Option<SecretString>,
-    /// Makes only the measurements whose names contain one of these texts; all if there are none.
-    pub only: Vec<String>,
-    /// How often each program is measured.
-    pub rounds: usize,
-    /// Duration of each measurement.
-    pub duration: Duration,
-    /// Number of waiting messages in the measurement of a backlog.
-    pub backlog: u64,
-    /// Folder for the data; the system's temporary folder if `None`.
-    pub data: Option<PathBuf>,
-    /// Address of this machine under which the nodes reach the receiver.
-    pub receiver: IpAddr,
+    #[arg(long = "rabbitmq-url", requires = "database", value_name = "URL")]
+    rabbitmq: Option<SecretString>,
+    /// Makes only the measurements with this text in their name; may be given several times.
+    #[arg(long, value_name = "TEXT")]
+    only: Vec<String>,
+    /// How often each is measured; the median counts.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..), value_name = "N")]
+    rounds: u8,
+    /// How long each measurement takes.
+    #[arg(long, default_value = "5s", value_parser = parse::duration)]
+    duration: Duration,
+    /// Waiting messages in the measurement of a backlog.
+    #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000), value_name = "N")]
+    backlog: u64,
 }
 
-/// A PostgreSQL database that a comparison may destroy.
-pub trait BenchDatabase {
-    /// Keeps PostgreSQL from vacuuming deleted rows, until it is dropped.
-    type Snapshot;
-    /// Why the server cannot be used.
-    type Error: std::error::Error + Send + Sync + 'static;
-
-    /// The URL that the nodes connect to.
-    fn url(&self) -> SecretString;
-    /// Creates the database empty, in place of the one before.
-    fn recreate(&self) -> impl Future<Output = Result<(), Self::Error>>;
-    /// Removes the database, if it was created.
-    fn remove(&self) -> impl Future<Output = Result<(), Self::Error>>;
-    /// Takes a snapshot of the database.
-    fn hold_snapshot(&self) -> impl Future<Output = Result<Self::Snapshot, Self::Error>>;
-}
-
-/// A comparison. After [`run`](Self::run) has ended or was dropped, call [`clear`](Self::clear).
-pub struct Comparison<D> {
+/// After [`run`](Self::run) has ended or was dropped, call [`clear`](Self::clear).
+pub(crate) struct Comparison {
+    /// What the clusters of all trials have in common.
+    hub: HarnessOptions,
+    programs: Vec<PathBuf>,
     options: CompareOptions,
     trials: Vec<Trial>,
     /// New for each measurement, so that no program finds the tables or the rows of another.
-    database: Option<D>,
+    database: Option<ScratchDatabase>,
 }
 
 /// The results of one trial, with one entry for each round.
@@ -78,32 +73,30 @@ struct Rounds {
     puts: Vec<f64>,
 }
 
-impl<D: BenchDatabase> Comparison<D> {
-    /// Chooses the measurements. Those on PostgreSQL need a `database`.
-    ///
-    /// # Errors
-    /// When the options choose none.
-    pub fn new(options: CompareOptions, database: Option<D>) -> Result<Self, Error> {
+impl Comparison {
+    /// Chooses the measurements. Nothing is created yet.
+    pub(crate) fn new(hub: HarnessOptions, options: CompareOptions) -> anyhow::Result<Self> {
+        let id = source::request_key()?;
+        let database =
+            options.database.as_ref().map(|server| ScratchDatabase::new(server, &id)).transpose()?;
         let trials = trial::select(&options, database.is_some())?;
-        Ok(Self { options, trials, database })
+        let programs = std::iter::once(&hub.program).chain(&options.against).cloned().collect();
+        Ok(Self { hub, programs, options, trials, database })
     }
 
-    /// Makes the measurements; `say` gets progress messages.
-    ///
-    /// # Errors
-    /// When one of them cannot be made.
-    pub async fn run(&self, progress: &dyn Fn(&str)) -> Result<CompareReport, Error> {
-        let CompareOptions { programs, rounds, duration, data, .. } = &self.options;
+    pub(crate) async fn run(&self) -> anyhow::Result<CompareReport> {
+        let programs = &self.programs;
+        let rounds = usize::from(self.options.rounds);
         // A server that cannot be used should not end the comparison after minutes.
         if let Some(database) = &self.database {
-            database.recreate().await.map_err(Error::database)?;
+            database.recreate().await?;
         }
         let empty = || Rounds { programs: programs.iter().map(|_| Vec::new()).collect(), puts: Vec::new() };
         let mut found: Vec<Rounds> = self.trials.iter().map(|_| empty()).collect();
-        for round in 1..=*rounds {
+        for round in 1..=rounds {
             for (trial, found) in self.trials.iter().zip(&mut found) {
                 let report_progress = |program: &Path| {
-                    progress(&format!("round {round} of {rounds}: {}, {}", trial.name, program.display()));
+                    note(&format!("round {round} of {rounds}: {}, {}", trial.name, program.display()));
                 };
                 // Whoever goes first follows another kind of load, so the programs take turns.
                 let mut turns: Vec<_> = programs.iter().zip(&mut found.programs).collect();
@@ -115,7 +108,8 @@ impl<D: BenchDatabase> Comparison<D> {
                 if let (Some(program), Some(clients)) = (&self.options.etcd, trial.etcd_clients) {
                     report_progress(program);
                     self.sync_disk()?;
-                    found.puts.push(etcd::put_rate(program, data.as_deref(), clients, *duration).await?);
+                    let data = self.hub.data.as_deref();
+                    found.puts.push(etcd::put_rate(program, data, clients, self.options.duration).await?);
                 }
             }
         }
@@ -123,26 +117,23 @@ impl<D: BenchDatabase> Comparison<D> {
     }
 
     /// Removes the database of the last measurement.
-    ///
-    /// # Errors
-    /// When the server refuses or does not answer.
-    pub async fn clear(&self) -> Result<(), Error> {
-        match &self.database {
-            Some(database) => database.remove().await.map_err(Error::database),
-            None => Ok(()),
+    pub(crate) async fn clear(&self) -> anyhow::Result<()> {
+        if let Some(database) = &self.database {
+            database.remove().await?;
         }
+        Ok(())
     }
 
     /// Writes what earlier measurements left in memory. Otherwise, the kernel would do so during a later one.
     fn sync_disk(&self) -> Result<(), Error> {
-        TempDataDir::new(self.options.data.as_deref())?.sync_file_system()
+        TempDataDir::new(self.hub.data.as_deref())?.sync_file_system()
     }
 
-    async fn measure(&self, program: &Path, trial: &Trial) -> Result<Measurement, Error> {
+    async fn measure(&self, program: &Path, trial: &Trial) -> anyhow::Result<Measurement> {
         let database = self.database.as_ref().filter(|_| trial.store != Store::BuiltIn);
         let mut servers = Vec::new();
         if let Some(database) = database {
-            database.recreate().await.map_err(Error::database)?;
+            database.recreate().await?;
             servers.push(("DATABASE_URL", database.url()));
         }
         if let Some(url) = self.options.rabbitmq.as_ref().filter(|_| trial.store == Store::RabbitMq) {
@@ -150,24 +141,18 @@ impl<D: BenchDatabase> Comparison<D> {
         }
         let (targets, deliver) = trial.workload.targets();
         let harness = HarnessOptions {
-            handler: Handler::default(),
-            urls: Vec::new(),
-            token: None,
             program: program.to_owned(),
             nodes: trial.nodes,
-            data: self.options.data.clone(),
-            profile: None,
-            settings: Vec::new(),
             servers,
-            receiver: self.options.receiver,
             targets,
             deliver,
+            ..self.hub.clone()
         };
         self.sync_disk()?;
         let mut harness = Harness::build(&harness).await?;
         harness.open().await?;
         let _snapshot = match database.filter(|_| trial.store == Store::OldSnapshot) {
-            Some(database) => Some(database.hold_snapshot().await.map_err(Error::database)?),
+            Some(database) => Some(database.hold_snapshot().await?),
             None => None,
         };
         let measured = run_workload(&mut harness, &trial.workload).await?;
@@ -176,7 +161,7 @@ impl<D: BenchDatabase> Comparison<D> {
     }
 
     fn report(&self, found: &[Rounds]) -> CompareReport {
-        let CompareOptions { programs, etcd, rounds, .. } = &self.options;
+        let CompareOptions { etcd, rounds, .. } = &self.options;
         let mut lines = Vec::new();
         for (trial, found) in self.trials.iter().zip(found) {
             for figure in trial.metrics {
@@ -192,8 +177,8 @@ impl<D: BenchDatabase> Comparison<D> {
         }
         CompareReport {
             subject: "compare",
-            programs: programs.iter().chain(etcd).map(|program| program.display().to_string()).collect(),
-            rounds: *rounds,
+            programs: self.programs.iter().chain(etcd).map(|program| program.display().to_string()).collect(),
+            rounds: usize::from(*rounds),
             lines,
             lost: found.iter().flat_map(|found| &found.programs).flatten().map(Measurement::lost).sum(),
             processors: std::thread::available_parallelism().map_or(1, usize::from),

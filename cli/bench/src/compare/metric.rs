@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::bench::{BacklogReport, FailoverReport, IsolationReport, NodeUsage, Report, TransactionsReport};
+use hub_devtools::bench::{
+    BacklogReport, FailoverReport, IsolationReport, NodeUsage, Report, TransactionsReport,
+};
 
 /// The result of one measurement of one program.
 pub(super) enum Measurement {

@@ -1,20 +1,18 @@
 //! The result of a comparison: the median of each figure, and how far its rounds lie apart.
 
+use hub_devtools::bench::median;
 use serde::Serialize;
-
-use crate::bench::histogram::median;
 
 /// One figure of all programs.
 #[derive(Clone, Debug, Serialize)]
-pub struct Row {
+pub(crate) struct Row {
     /// What was measured.
-    pub figure: String,
-    /// Its unit.
-    pub unit: &'static str,
+    pub(crate) figure: String,
+    pub(crate) unit: &'static str,
     /// The median of each program, in their order.
-    pub values: Vec<Option<f64>>,
+    pub(crate) values: Vec<Option<f64>>,
     /// The values of all rounds of each program, in ascending order.
-    pub rounds: Vec<Vec<f64>>,
+    pub(crate) rounds: Vec<Vec<f64>>,
 }
 
 impl Row {
@@ -37,33 +35,26 @@ impl Row {
     }
 }
 
-/// The result of a comparison.
 #[derive(Clone, Debug, Serialize)]
-pub struct CompareReport {
-    /// `compare`.
-    pub subject: &'static str,
+pub(crate) struct CompareReport {
+    pub(crate) subject: &'static str,
     /// The programs; the last is etcd, if it was measured.
-    pub programs: Vec<String>,
+    pub(crate) programs: Vec<String>,
     /// How often each was measured.
-    pub rounds: usize,
-    /// The figures.
-    pub lines: Vec<Row>,
+    pub(crate) rounds: usize,
+    pub(crate) lines: Vec<Row>,
     /// Accepted messages that never arrived, and transactions that were lost or half done.
-    pub lost: u64,
+    pub(crate) lost: u64,
     /// Processors of this machine.
-    pub processors: usize,
+    pub(crate) processors: usize,
 }
 
 impl CompareReport {
-    /// The column headers.
-    #[must_use]
-    pub fn headers(&self) -> Vec<String> {
+    pub(crate) fn headers(&self) -> Vec<String> {
         std::iter::once("figure".to_owned()).chain(self.programs.iter().cloned()).collect()
     }
 
-    /// The rows of the table.
-    #[must_use]
-    pub fn rows(&self) -> Vec<Vec<String>> {
+    pub(crate) fn rows(&self) -> Vec<Vec<String>> {
         let row = |line: &Row| {
             let cells = line.values.iter().zip(&line.rounds).map(|(median, all)| line.cell(*median, all));
             std::iter::once(line.figure.clone()).chain(cells).collect()

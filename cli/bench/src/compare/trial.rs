@@ -1,13 +1,15 @@
 //! The measurements of a comparison.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use super::CompareOptions;
-use super::metric::Metric;
-use crate::bench::{
+use hub_devtools::bench::{
     BacklogOptions, Error, FailoverOptions, IdempotencyKeys, IsolationOptions, Operation, SteadyOptions,
     TransactionsOptions,
 };
+
+use super::CompareOptions;
+use super::metric::Metric;
 
 const CLIENTS: usize = 64;
 const CONTENT_BYTES: usize = 256;
@@ -175,7 +177,7 @@ fn faults(options: &CompareOptions) -> Vec<Trial> {
         rounds: 3,
         round: options.duration,
         content_bytes: CONTENT_BYTES,
-        receiver: options.receiver,
+        receiver: Ipv4Addr::LOCALHOST.into(),
         idle_timeout: IDLE_TIMEOUT,
     });
     vec![
@@ -212,15 +214,14 @@ mod tests {
 
     fn options(only: &[&str]) -> CompareOptions {
         CompareOptions {
-            programs: Vec::new(),
+            against: Vec::new(),
             etcd: None,
+            database: None,
             rabbitmq: None,
             only: only.iter().map(|text| (*text).to_owned()).collect(),
             rounds: 1,
             duration: Duration::from_secs(1),
             backlog: 1,
-            data: None,
-            receiver: [127, 0, 0, 1].into(),
         }
     }
 
