@@ -1,9 +1,11 @@
 //! How a port treats encryption, and what follows from that. Pure.
 
-use strum::{EnumString, IntoStaticStr};
+use std::str::FromStr;
+
+use strum::IntoStaticStr;
 
 /// How a port treats encryption.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, EnumString, IntoStaticStr)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, IntoStaticStr)]
 #[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Mode {
     /// Plain connections only.
@@ -48,6 +50,14 @@ impl Mode {
             Self::Allow if was_plaintext => WireProtocol::Plain,
             Self::Allow | Self::Require => WireProtocol::Tls,
         }
+    }
+}
+
+impl FromStr for Mode {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        Self::ALL.into_iter().find(|mode| mode.into_str() == text).ok_or(())
     }
 }
 
@@ -102,6 +112,6 @@ mod tests {
     #[test]
     fn words_are_read_as_they_are_written() {
         assert!(Mode::ALL.iter().all(|mode| mode.into_str().parse() == Ok(*mode)));
-        assert!("on".parse::<Mode>().is_err());
+        assert_eq!("on".parse::<Mode>(), Err(()));
     }
 }
