@@ -64,7 +64,7 @@ func TestAShutdownNacksAndLeavesAHandlerThatIgnoresItsContext(t *testing.T) {
 	config := ConsumerConfig{Concurrency: 1, ShutdownTimeout: time.Millisecond}
 	wantError(t, newClient(t, Config{}, node).Consume(ctx, receiver, config), nil)
 
-	want := `{"attempt":3,"delay_seconds":0,"reason":"cut off by a shutdown","reject":false}`
+	want := `{"attempt":3,"delay_seconds":0,"reason":"cut off by a shutdown","reject":false,"snooze":false}`
 	wantEqual(t, "nack", node.requests()[1].body, want)
 }
 

@@ -86,14 +86,13 @@ func TestTheErrorOrPanicOfAMiddlewareDecidesTheResponse(t *testing.T) {
 	}
 }
 
-func TestASnoozeHasBothHeadersAndLastsAtLeastASecond(t *testing.T) {
+func TestASnoozeLastsAtLeastASecond(t *testing.T) {
 	receiver := newReceiver(t, func(context.Context, Message[any]) error { return Snooze(0, "later") })
 
 	response := push(t.Context(), receiver, plainMessage)
 
 	wantEqual(t, "status", response.Code, 423)
 	wantEqual(t, "Hub-Snooze", response.Header().Get("Hub-Snooze"), "1")
-	wantEqual(t, "Retry-After", response.Header().Get("Retry-After"), "1")
 }
 
 func TestAReceiverWithoutADatabaseWarnsOnceThatItCannotRecordACompensation(t *testing.T) {

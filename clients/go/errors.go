@@ -100,10 +100,6 @@ func isRefusal(err error) bool {
 	return problem.Code != "" && problem.Code != codeKeyInProgress && !isTransient(problem.Status)
 }
 
-func refusesField(err error, pointer string) bool {
-	return slices.ContainsFunc(problemIn(err).Errors, func(field FieldProblem) bool { return field.Pointer == pointer })
-}
-
 func isTransient(status int) bool {
 	return status >= 500 || status == http.StatusRequestTimeout || status == http.StatusTooManyRequests
 }

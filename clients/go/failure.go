@@ -137,7 +137,7 @@ func requestedFailure(err error) *failure {
 }
 
 func (e *RetryError) failure() *failure {
-	failed := &failure{kind: kindRetry, reason: e.Reason, onlyThis: e.OnlyThis || e.Snooze, snooze: e.Snooze}
+	failed := &failure{kind: kindRetry, reason: e.Reason, onlyThis: e.OnlyThis, snooze: e.Snooze}
 
 	delay := seconds(min(max(e.Delay, 0), maxRetryDelay))
 	if e.Snooze {

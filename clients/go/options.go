@@ -91,7 +91,6 @@ func (f fields) inheritTenant(ctx context.Context) {
 	}
 }
 
-// setUnlessEmpty leaves a field out, because a hub that does not know it refuses it even as null.
 func (f fields) setUnlessEmpty(field, text string) {
 	if text != "" {
 		f[field] = text

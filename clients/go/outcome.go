@@ -94,7 +94,7 @@ func failedWith(ctx context.Context, message Envelope, err error, line string) o
 func unreadable(ctx context.Context, message Envelope, failed *failure) outcome {
 	slog.WarnContext(ctx, "cannot read the message", "message_id", message.ID, "type", message.Type, "reason", failed.reason)
 
-	// In a saga, a rejection would start the compensation, although another instance may have done the step.
+	// The hub acts on Hub-Unreadable, and only records the status. A saga's step is never rejected for this.
 	if message.Saga == nil {
 		failed.kind = kindRejected
 	}

@@ -111,16 +111,15 @@ func writeFailure(w http.ResponseWriter, failed *failure) error {
 	// Unlike a 5xx, none of 409, 423 and 429 counts against the circuit breaker.
 	status := http.StatusInternalServerError
 	switch {
+	case failed.snooze:
+		status = http.StatusLocked
+		w.Header().Set("Hub-Snooze", strconv.Itoa(*failed.delaySeconds))
 	case failed.delaySeconds != nil && *failed.delaySeconds > 0:
 		status = http.StatusTooManyRequests
 		if failed.onlyThis {
 			status = http.StatusLocked
 		}
 		w.Header().Set("Retry-After", strconv.Itoa(*failed.delaySeconds))
-		if failed.snooze {
-			// A hub before 0.6 knows only Retry-After.
-			w.Header().Set("Hub-Snooze", strconv.Itoa(*failed.delaySeconds))
-		}
 	case failed.kind == kindRetry:
 		status = http.StatusConflict
 	case failed.kind == kindRejected:

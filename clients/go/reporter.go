@@ -56,25 +56,15 @@ func (r reporter) nack(ctx context.Context, lease *lease, failed *failure) error
 		"reject":        failed.kind == kindRejected,
 		"reason":        failed.storableReason(),
 		"delay_seconds": failed.delaySeconds,
+		"snooze":        failed.snooze,
 	}
-	post := func() error {
-		call, err := newCall(http.MethodPost, lease.path("nack"), body)
-		if err != nil {
-			return err
-		}
-		call.header = failed.header()
-		return r.client.do(ctx, call, nil)
+	call, err := newCall(http.MethodPost, lease.path("nack"), body)
+	if err != nil {
+		return err
 	}
 
-	if failed.snooze {
-		body["snooze"] = true
-		if err := post(); !refusesField(err, "/snooze") {
-			return err
-		}
-		// With a hub before 0.6, the delay uses a retry.
-		delete(body, "snooze")
-	}
-	return post()
+	call.header = failed.header()
+	return r.client.do(ctx, call, nil)
 }
 
 // ack outlasts an outage, because the work is done.

@@ -1,4 +1,3 @@
-import os
 import sqlite3
 from contextlib import closing
 from functools import partial
@@ -27,15 +26,6 @@ def reset_sdk():
 @pytest.fixture(scope="module")
 def server():
     with HubServer() as server:
-        yield server
-
-
-@pytest.fixture(scope="module")
-def released_server():
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("MESSAGE_HUB_BIN", os.environ["MESSAGE_HUB_RELEASED"])
-        server = HubServer()
-    with server:
         yield server
 
 

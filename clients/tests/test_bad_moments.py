@@ -1,13 +1,9 @@
-"""Tokens, proxies and handlers that fail for a while, and the hub of the last release."""
+"""Tokens, proxies and handlers that fail for a while."""
 
 import socket
-import subprocess
-from pathlib import Path
 
 import pytest
 
-from message_hub import ReplyError
-from message_hub.testing import HubServer
 from support import Process, ended, service, until
 
 consumers = pytest.mark.parametrize("variant", ["python:pull", "node:pull", "go:pull"])
@@ -20,11 +16,6 @@ http {{
     server {{
         listen 127.0.0.1:{port} reuseport;
         if (-f {folder}/not-found) {{ return 404; }}
-        location ~ /check-backs$ {{
-            default_type application/problem+json;
-            if (-f {folder}/old-hub) {{ return 404 '{{"code": "HUB-1007", "detail": "no such route"}}'; }}
-            proxy_pass {hub};
-        }}
         location / {{ proxy_pass {hub}; }}
     }}
 }}
@@ -90,26 +81,3 @@ def test_a_handler_that_times_out_has_failed_even_if_it_returns(server, hub, var
 
         hub.call("POST", f"/dead-letters/{sent}/replay")
         until(lambda: target.output().count("started never") == 2)
-
-
-@consumers
-def test_a_consumer_works_with_the_hub_of_the_last_release(variant, monkeypatch, tmp_path):
-    script = Path(__file__).parents[2] / ".ci" / "released"
-    released = subprocess.run(["bash", script], stdout=subprocess.PIPE, text=True, check=True).stdout
-    monkeypatch.setenv("MESSAGE_HUB_BIN", released.strip())
-    with HubServer() as old, service(old, variant, tmp_path) as consumer:
-        hub = old.client("tester")
-        assert [hub.request(consumer.name, "echo", value) for value in (None, 7)] == [None, 7]
-        with pytest.raises(ReplyError, match="was delivered"):
-            hub.request(consumer.name, "not-json", None)
-
-        snoozed = ended(hub, hub.send(consumer.name, "snooze-twice", None))
-        assert (snoozed["status"], snoozed["retry_count"]) == ("delivered", 0)
-
-
-@pytest.mark.parametrize("variant", ["python:pull", "node:pull"])
-def test_a_consumer_warns_and_works_on_if_the_hub_has_no_check_backs(server, hub, nginx, variant, tmp_path):
-    (tmp_path / "old-hub").touch()
-    with service(server, variant, tmp_path, MESSAGE_HUB_URL=nginx) as consumer:
-        consumer.expect("older than 0.4")
-        assert hub.request(consumer.name, "echo", 1, timeout=120) == 1

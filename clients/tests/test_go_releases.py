@@ -1,4 +1,4 @@
-"""The Go module installs with `go get` once it has its path, and programs for 0.5.0 keep working."""
+"""The Go module installs with `go get` once it has its path, and `handled_messages` can be carried over."""
 
 import re
 import shutil
@@ -13,13 +13,10 @@ from urllib.parse import urlsplit
 import pytest
 
 from go_project import GO_PROJECT, go, go_program
-from postgres_server import hash_password_fully
-from support import ROOT, SECRET, Process, http, record_delivery, run, service
+from support import ROOT, http, record_delivery, run, service
 
 HOST = "git.example.test"
 MODULE = f"{HOST}/hub/clients/go"
-# Its manual has the recipe with `handled_messages`, so this stays when there are later releases.
-FIRST_RELEASE = "c7a0d17"
 
 LIBRARY = f"""package library
 
@@ -182,60 +179,27 @@ def test_a_pool_of_pgx_does_not_compile_as_a_transaction(tmp_path):
         go(GO_PROJECT, "build", tmp_path / "pool.go")
 
 
-@pytest.fixture(scope="module")
-def old_project(renamed, tmp_path_factory):
-    """The manual and the test programs of 0.5.0, with a `replace` to this module under its new path."""
-    project = tmp_path_factory.mktemp("old")
-    archive = f'git archive {FIRST_RELEASE}:clients/tests/programs/go | tar -x -C "$0"'
-    run("bash", "-o", "pipefail", "-c", archive, project, cwd=ROOT)
-    manual = run("git", "show", f"{FIRST_RELEASE}:docs/go.md", cwd=ROOT)
-    save_files(manual, project)
-    (project / "schema.sql").write_text(sql_in(manual))
-
-    go(project, "mod", "init", "shop")
-    go(project, "mod", "edit", "-require=messagehub@v0.0.0", f"-replace=messagehub={renamed}/clients/go")
-    use_libraries(project)
-    return project
-
-
 def sql_in(manual):
     [statement] = re.findall(r"```sql\n(.*?)```", manual, re.S)
     return statement
 
 
-def test_the_programs_of_0_5_0_build_and_pass_their_tests(server, old_project):
-    go(old_project, "vet", "./...")
-
-    assert "--- PASS" in go(old_project, "test", "-count=1", "-v", "./calls", **server.env)
-
-
 def test_a_message_in_handled_messages_is_not_handled_again_once_it_is_carried_over(
-    server, database, old_project, tmp_path
+    server, database, tmp_path
 ):
     db, env = database
     db.execute("CREATE TABLE accounts (name TEXT)")
-    db.execute((old_project / "schema.sql").read_text())
+    db.execute(
+        "CREATE TABLE handled_messages"
+        " (id TEXT PRIMARY KEY, handled_at TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP)"
+    )
     old, new = record_delivery(server, "open", "Ada"), record_delivery(server, "open", "Bo")
-
-    def deliver(url, delivery):
-        assert http.post(f"{url}/messages", headers=delivery[0], content=delivery[1]).status_code == 204
+    db.execute(f"INSERT INTO handled_messages (id) VALUES ('{old[0]['webhook-id']}')")
 
     with service(server, "go:push", tmp_path, **env) as target:
-        if env:
-            hash_password_fully(db)
-            go(old_project, "build", "-o", tmp_path / "old", "./service")
-            old_env = env | server.env | {"SERVICE": target.name, "SECRETS": SECRET}
-            with Process([tmp_path / "old", "push"], tmp_path, old_env) as process:
-                port = process.expect(r"port (\d+)\n")[1]
-                deliver(f"http://127.0.0.1:{port}", old)
-        else:
-            # That program has no driver for SQLite.
-            db.execute("INSERT INTO handled_messages (id) VALUES (?)", [old[0]["webhook-id"]])
-            db.execute("INSERT INTO accounts VALUES ('Ada')")
-
         for _ in range(2):
             db.execute(sql_in((ROOT / "docs/reference/go.md").read_text()))
-        deliver(target.url, old)
-        deliver(target.url, new)
+        for headers, body in (old, new):
+            assert http.post(f"{target.url}/messages", headers=headers, content=body).status_code == 204
 
-    assert sorted(db.execute("SELECT name FROM accounts")) == [("Ada",), ("Bo",)]
+    assert db.execute("SELECT name FROM accounts").fetchall() == [("Bo",)]

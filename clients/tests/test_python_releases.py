@@ -52,9 +52,8 @@ def typed_receiver(**options):
 
 
 @by_push_and_pull
-@pytest.mark.parametrize("version", ["server", "released_server"])
-def test_an_unreadable_pivot_is_stuck_and_logged_without_values(request, version, mode, caplog):
-    with serving(request.getfixturevalue(version), typed_receiver(), mode) as hub:
+def test_an_unreadable_pivot_is_stuck_and_logged_without_values(server, mode, caplog):
+    with serving(server, typed_receiver(), mode) as hub:
         for message_type, line in [
             ("unknown", "no handler for the type unknown"),
             ("typed", "'typed': the content is invalid"),

@@ -75,9 +75,11 @@ def test_a_repeat_without_a_tenant_is_a_repeat_and_one_with_another_is_refused(h
     assert hub.call("GET", f"/messages/{first['send']}")["tenant"] == "acme"
 
 
-def test_a_send_without_a_tenant_leaves_out_the_field_that_older_hubs_refuse(server):
+def test_a_saga_leaves_out_unset_fields_whose_null_would_change_the_hash_of_a_stored_start(server):
+    action = {"message_type": "t", "content": None}
+    step = {"name": "pay", "target_service": pull_service(server).service, "action": action}
     with proxy_to(server) as proxy, Hub("tester", url=proxy.url, token=server.token) as hub:
-        hub.send(pull_service(server).service, "t", None, tenant=None)
+        hub.start_saga([step], tenant=None)
 
     [response] = proxy.responses
-    assert "tenant" not in json.loads(response.request.content)
+    assert json.loads(response.request.content).keys() == {"sender_service", "timeout_seconds", "steps"}

@@ -1,4 +1,4 @@
-"""Messages that a TypeScript service cannot read, with this hub and with that of the last release."""
+"""Messages that a TypeScript service cannot read."""
 
 import pytest
 
@@ -7,10 +7,7 @@ from support import ended, service, until
 pytestmark = pytest.mark.parametrize("variant", ["node:express", "node:pull"])
 
 
-@pytest.mark.parametrize("version", ["server", "released_server"])
-def test_an_unreadable_pivot_is_retried_and_logged_without_values(request, version, variant, tmp_path):
-    server = request.getfixturevalue(version)
-    hub = server.client("tester")
+def test_an_unreadable_pivot_is_retried_and_logged_without_values(server, hub, variant, tmp_path):
     attempts = {}
     with service(server, variant, tmp_path) as target:
         for message_type in ("unknown", "typed"):

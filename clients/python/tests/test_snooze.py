@@ -1,29 +1,14 @@
 """What a snooze tells the hub, without a hub."""
 
-import asyncio
 import pickle
 from datetime import timedelta
 
 import pytest
 
-from message_hub import NotAcceptedError, Receiver, Snooze
-from message_hub._leases import Lease, Leases
-from message_hub._outcome import classify
+from message_hub import Receiver, Snooze
 from message_hub._receiver import _respond
 from message_hub.testing import deliver
 from message_hub.testing._failures import Failures
-
-
-class FakeTransport:
-    def __init__(self, knows_snooze):
-        self.knows_snooze = knows_snooze
-        self.accepted = []
-
-    async def run(self, call):
-        if "snooze" in call.body and not self.knows_snooze:
-            errors = [{"pointer": "/snooze", "detail": "is not a known field"}]
-            raise NotAcceptedError("refused", {"status": 422, "code": "HUB-1003", "errors": errors})
-        self.accepted.append(call.body)
 
 
 def test_a_snooze_needs_a_delay():
@@ -37,21 +22,9 @@ def test_a_snooze_survives_pickling():
 
 
 @pytest.mark.parametrize(("after", "seconds"), [(timedelta(minutes=1), "60"), (0, "1"), (1e9, "43200")])
-def test_a_pushed_message_is_snoozed_with_both_headers(after, seconds):
+def test_a_pushed_message_is_snoozed_for_a_second_to_twelve_hours(after, seconds):
     response = _respond("id", Snooze(after))
-    headers = dict(response.headers())
-    assert (response.status, headers["hub-snooze"], headers["retry-after"]) == (423, seconds, seconds)
-
-
-@pytest.mark.parametrize(("knows_snooze", "fields"), [(True, {"snooze": True}), (False, {})])
-def test_a_nack_snoozes_or_falls_back_to_a_delayed_retry(knows_snooze, fields):
-    transport = FakeTransport(knows_snooze)
-    failure = classify("id", Snooze("quota", after=60))
-
-    asyncio.run(Leases(None, transport, 30).nack(Lease("id", 1), failure))
-
-    expected = {"attempt": 1, "reject": False, "reason": "quota", "delay_seconds": 60, **fields}
-    assert transport.accepted == [expected]
+    assert (response.status, dict(response.headers())["hub-snooze"]) == (423, seconds)
 
 
 def test_deliver_raises_the_snooze_of_a_handler():

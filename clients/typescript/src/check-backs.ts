@@ -2,7 +2,6 @@
 
 import { CHECK_BACK } from "./batches.js";
 import type { Database } from "./database.js";
-import { codes, hasCode } from "./errors.js";
 import type { Schemas } from "./schema.js";
 import { sleep } from "./timers.js";
 import { path, type Transport } from "./transport.js";
@@ -22,18 +21,12 @@ export async function pollCheckBacks(
     }
   }
 
-  let hasWarned = false;
   do {
     try {
       await answerDue();
     } catch (error) {
       if (signal.aborted) return;
-      if (!hasCode(error, codes.noRoute)) {
-        transport.logger.warn(`cannot answer check-backs; retrying: ${String(error)}`);
-      } else if (!hasWarned) {
-        transport.logger.warn("this hub is older than 0.4: after a crash, an outbox's messages stay held");
-        hasWarned = true;
-      }
+      transport.logger.warn(`cannot answer check-backs; retrying: ${String(error)}`);
     }
   } while (await sleep(CHECK_BACK.check_after_seconds * 1000, signal));
 }

@@ -3,7 +3,6 @@
 import type { Schemas } from "./schema.js";
 
 export const codes = {
-  noRoute: "HUB-1007",
   noMessage: "HUB-1201",
   messageConflict: "HUB-1203",
   keyInProgress: "HUB-1205",

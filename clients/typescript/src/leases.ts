@@ -1,7 +1,7 @@
 /** The calls with which a consumer extends and ends its leases. */
 
 import type { Attempt } from "./attempt.js";
-import { codes, hasCode, HubError, isRefusal } from "./errors.js";
+import { codes, hasCode, isRefusal } from "./errors.js";
 import { DROPPED_REPLY, NO_REPLY, type Failure } from "./outcome.js";
 import type { Schemas } from "./schema.js";
 import { sleep } from "./timers.js";
@@ -93,32 +93,26 @@ export class Leases {
   async nack({ id, attempt }: Lease, failure: Failure): Promise<void> {
     const { kind, reason, delaySeconds, snooze, unreadable } = failure;
     const target = path("messages", id, "nack");
-    const body = { attempt, reject: kind === "rejected", reason, delay_seconds: delaySeconds };
-    if (snooze) return this.#post(target, body, { snooze });
-
+    const body = { attempt, reject: kind === "rejected", reason, delay_seconds: delaySeconds, snooze };
     const headers = unreadableHeaders(unreadable);
     await this.transport.run("POST", target, { body, headers, signal: this.signal });
   }
 
   /** Returns a message whose handler has not begun. */
-  async release(lease: Lease): Promise<void> {
-    try {
-      await this.#post(path("messages", lease.id, "release"), { attempt: lease.attempt });
-    } catch (error) {
-      // A hub before 0.4 lacks the route.
-      if (!hasCode(error, codes.noRoute)) throw error;
-      await this.nack(lease, { kind: "retry", reason: "the consumer is shutting down", delaySeconds: 0 });
-    }
+  async release({ id, attempt }: Lease): Promise<void> {
+    await this.#post(path("messages", id, "release"), { attempt });
   }
 
   async #ack(lease: Lease, reply: string): Promise<void> {
-    if (reply !== NO_REPLY) {
-      const newer = { attempt: lease.attempt, reply_dropped: reply === DROPPED_REPLY };
-      await this.#post(path("messages", lease.id, "ack"), { reply: JSON.parse(reply) as unknown }, newer);
-      return;
-    }
+    if (reply === NO_REPLY) return this.#ackInBatch(lease);
 
-    // Sends at once, or with all that finish while the previous batch is in flight.
+    const result =
+      reply === DROPPED_REPLY ? { reply_dropped: true } : { reply: JSON.parse(reply) as unknown };
+    await this.#post(path("messages", lease.id, "ack"), { attempt: lease.attempt, ...result });
+  }
+
+  /** Sends at once, or with all that finish while the previous batch is in flight. */
+  async #ackInBatch(lease: Lease): Promise<void> {
     if (this.#pendingAcks.push(lease) === 1)
       this.#lastAckBatch = Promise.allSettled([this.#lastAckBatch]).then(() => this.#flushAcks());
     await this.#lastAckBatch;
@@ -129,25 +123,15 @@ export class Leases {
     const ids = leases.map(({ id }) => id);
     const attempts = leases.map(({ attempt }) => attempt);
 
-    const { results } = await this.#post<Schemas["AckBatchView"]>("/messages/ack", { ids }, { attempts });
+    const { results } = await this.#post<Schemas["AckBatchView"]>("/messages/ack", { ids, attempts });
     results.forEach((result, index) => {
       if ("code" in result)
         this.transport.logger.warn(`the hub refused the ack of ${ids[index]}: ${result.detail}`);
     });
   }
 
-  /** `newer` has the fields that an older hub refuses. */
-  async #post<T>(target: string, body: object, newer: object = {}): Promise<T> {
-    try {
-      return await this.transport.run<T>("POST", target, {
-        body: { ...body, ...newer },
-        signal: this.signal,
-      });
-    } catch (error) {
-      if (error instanceof HubError && error.errors.some(({ pointer }) => pointer.slice(1) in newer))
-        return this.#post(target, body);
-      throw error;
-    }
+  #post<T>(target: string, body: object): Promise<T> {
+    return this.transport.run<T>("POST", target, { body, signal: this.signal });
   }
 }
 

@@ -81,11 +81,7 @@ export class Retry extends Error {
   }
 }
 
-/**
- * Throw it to get the message again in `afterSeconds`, without using a retry. Other messages go on.
- *
- * A hub before 0.6 uses a retry.
- */
+/** Throw it to get the message again in `afterSeconds`, without using a retry. Other messages go on. */
 export class Snooze extends Retry {
   override name = "Snooze";
   declare readonly afterSeconds: number;

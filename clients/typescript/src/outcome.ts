@@ -33,7 +33,7 @@ export interface Failure {
   onlyThis?: boolean;
   /** Whether the delay uses no retry. */
   snooze?: boolean;
-  /** From 0.5 on, the hub acts on this instead of `kind`. */
+  /** The hub acts on this instead of `kind`. */
   unreadable?: UnreadablePart;
 }
 
@@ -51,7 +51,7 @@ export function classify(id: string, error: unknown, logger: Logger): Failure {
   }
   if (error instanceof Snooze) {
     const delaySeconds = Math.ceil(Math.min(Math.max(error.afterSeconds, 1), MAX_DELAY_SECONDS));
-    return { kind: "retry", reason, delaySeconds, onlyThis: true, snooze: true };
+    return { kind: "retry", reason, delaySeconds, snooze: true };
   }
   if (error instanceof Retry) {
     const after = error.afterSeconds;

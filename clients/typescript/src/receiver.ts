@@ -165,11 +165,7 @@ function toResponse(outcome: Outcome): Response {
     return new Response(outcome, { headers: { "content-type": "application/json" } });
 
   const { kind, reason, delaySeconds, onlyThis, snooze, unreadable } = outcome;
-  if (snooze) {
-    // A hub before 0.6 knows only `Retry-After`.
-    const delay = String(delaySeconds);
-    return errorResponse(423, reason, { "hub-snooze": delay, "retry-after": delay });
-  }
+  if (snooze) return errorResponse(423, reason, { "hub-snooze": String(delaySeconds) });
   if (delaySeconds)
     return errorResponse(onlyThis ? 423 : 429, reason, { "retry-after": String(delaySeconds) });
   // Unlike a 5xx, none of 409, 423 and 429 counts against the circuit breaker.

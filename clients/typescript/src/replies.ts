@@ -2,7 +2,6 @@
 
 import { warnIfInTransaction } from "./direct-writes.js";
 import { describeCause, ReplyError, ReplyTimeoutError } from "./errors.js";
-import { DROPPED_REPLY } from "./outcome.js";
 import type { Schemas } from "./schema.js";
 import { recordMessageId } from "./tracing.js";
 import { newKey, type Call, type Transport } from "./transport.js";
@@ -45,8 +44,7 @@ export async function awaitReply(
     const cause = body ? JSON.stringify(body) : (describeCause(outcome) ?? "no attempt succeeded");
     throw new ReplyError(`the request ended as ${outcome.status}: ${cause}`, outcome);
   }
-  // A hub before 0.4 passes on what the consumer has recorded for a dropped reply.
-  if (body === undefined || JSON.stringify(body) === DROPPED_REPLY)
+  if (body === undefined)
     throw new ReplyError(
       "the request was delivered, but its reply was cut off, not JSON, or over 64 KiB",
       outcome,

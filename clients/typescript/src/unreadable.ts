@@ -15,7 +15,7 @@ export function reportUnreadable(message: Message, part: UnreadablePart, reason:
   logger.warn(`cannot read the message ${message.id} of the type '${message.type}': ${reason}`);
   if (attempt?.rejectsUnreadable) return new Reject(reason);
 
-  // A hub before 0.5 acts on the class alone. It would compensate a saga whose step another instance has done.
+  // The hub decides what follows. `deliver` has none, so a test sees the class.
   const error = message.saga ? new Retry({ reason }) : new Reject(reason);
   reported.set(error, { messageId: message.id, part });
   return error;

@@ -13,8 +13,6 @@ from uuid import UUID
 
 from ._direct_writes import warn_in_transaction
 from ._errors import ReplyError, ReplyTimeoutError
-from ._json import loads
-from ._outcome import DROPPED_REPLY
 from ._tracing import with_tenant
 from ._validation import InvalidError, validator
 from .types import (
@@ -185,11 +183,7 @@ def subscribe(
     metadata: Mapping[str, Sequence[str]] | None,
     since: datetime | str | None,
 ) -> Call:
-    body: dict[str, object] = {"message_types": message_types, "metadata": metadata}
-    # A hub before 0.4 refuses the field, even as null.
-    if since is not None:
-        body["since"] = since
-
+    body = {"message_types": message_types, "metadata": metadata, "since": since}
     return Call("PUT", path("topics", topic, "subscriptions", service), body)
 
 
@@ -200,7 +194,7 @@ def saga(
     tenant: str | None,
 ) -> dict[str, object]:
     body: dict[str, object] = {"timeout_seconds": timeout_seconds, "steps": steps, "tenant": tenant}
-    # A hub before 0.5 refuses the field, even as null.
+    # A null would change the hash by which the hub recognises the repeat of a stored start.
     if on_end is not None:
         body["on_end"] = on_end
     return with_tenant(body)
@@ -216,7 +210,7 @@ def start_saga(
     key: str | None,
 ) -> Call:
     body = {"sender_service": sender, **saga(steps, timeout_seconds, on_end, tenant)}
-    # A hub before 0.6 refuses the field, even as null.
+    # Never null, like `on_end`.
     if saga_key is not None:
         body["key"] = saga_key
     return _write("/sagas", body, key)
@@ -340,8 +334,7 @@ class ReplyWait:
         if status != "delivered":
             cause = reply.get("body") or self._cause() or "no attempt succeeded"
             raise ReplyError(f"the request ended as {status}: {cause}", self.outcome)
-        # A hub before 0.4 passes on what the consumer has recorded for a dropped reply.
-        if "body" not in reply or reply["body"] == loads(DROPPED_REPLY):
+        if "body" not in reply:
             raise ReplyError(
                 "the request was delivered, but its reply was cut off, not JSON, or over 64 KiB", self.outcome
             )

@@ -8,7 +8,6 @@ from typing import Any
 from ._batches import CHECK_AFTER_SECONDS, CHECK_PATH
 from ._calls import Call, path
 from ._database import Database
-from ._errors import NO_ROUTE, HubError
 from ._transport import AsyncTransport
 
 logger = logging.getLogger("message_hub")
@@ -17,16 +16,11 @@ logger = logging.getLogger("message_hub")
 async def poll_check_backs(
     transport: AsyncTransport, service: str, database: Database[Any], loop: asyncio.AbstractEventLoop
 ) -> None:
-    has_warned = False
     while True:
         try:
             await _answer_due(transport, service, database, loop)
         except Exception as error:
-            if not (isinstance(error, HubError) and error.code == NO_ROUTE):
-                logger.warning("cannot answer check-backs; retrying: %s", error)
-            elif not has_warned:
-                logger.warning("this hub is older than 0.4: after a crash, an outbox's messages stay held")
-                has_warned = True
+            logger.warning("cannot answer check-backs; retrying: %s", error)
         await asyncio.sleep(CHECK_AFTER_SECONDS)
 
 

@@ -5,7 +5,6 @@ from typing import Any
 
 from .types import BranchVote, FieldProblem
 
-NO_ROUTE = "HUB-1007"
 NO_SERVICE = "HUB-1301"
 HEARTBEAT_UNKNOWN = "HUB-1307"
 HEARTBEAT_NOT_EXPECTED = "HUB-1308"

@@ -8,7 +8,7 @@ from typing import Any
 from ._attempt import Attempt
 from ._calls import Call, path
 from ._config import Config
-from ._errors import MESSAGE_CONFLICT, NO_ROUTE, HubError
+from ._errors import MESSAGE_CONFLICT, HubError
 from ._json import loads
 from ._outcome import DROPPED_REPLY, NO_REPLY, Failure
 from ._transport import AsyncTransport
@@ -81,22 +81,14 @@ class Leases:
             "reject": failure.kind == "rejected",
             "reason": failure.reason,
             "delay_seconds": failure.delay,
+            "snooze": failure.snooze,
         }
         target = path("messages", lease.message_id, "nack")
-        if failure.snooze:
-            await self._post_compatibly(target, body, {"snooze": True})
-        else:
-            await self._transport.run(Call("POST", target, body, headers=failure.headers()))
+        await self._transport.run(Call("POST", target, body, headers=failure.headers()))
 
     async def release(self, lease: Lease) -> None:
         """Returns a message whose handler has not begun."""
-        try:
-            await self._post(lease, "release", {"attempt": lease.attempt})
-        except HubError as error:
-            # A hub before 0.4 lacks the route.
-            if error.code != NO_ROUTE:
-                raise
-            await self.nack(lease, Failure("retry", "the consumer is shutting down", 0))
+        await self._post(lease, "release", {"attempt": lease.attempt})
 
     async def _post(self, lease: Lease, action: str, body: object, timeout: float | None = None) -> Any:
         return await self._transport.run(
@@ -106,10 +98,10 @@ class Leases:
     async def _ack(self, lease: Lease, reply: str) -> None:
         if reply == NO_REPLY:
             await self._ack_in_batch(lease)
-            return
-
-        newer = {"attempt": lease.attempt, "reply_dropped": reply == DROPPED_REPLY}
-        await self._post_compatibly(path("messages", lease.message_id, "ack"), {"reply": loads(reply)}, newer)
+        elif reply == DROPPED_REPLY:
+            await self._post(lease, "ack", {"attempt": lease.attempt, "reply_dropped": True})
+        else:
+            await self._post(lease, "ack", {"attempt": lease.attempt, "reply": loads(reply)})
 
     async def _ack_in_batch(self, lease: Lease) -> None:
         """Sends at once, or with all that finish while the previous batch is in flight."""
@@ -118,9 +110,10 @@ class Leases:
             if lease not in self._pending_acks:
                 return
             batch = list(self._pending_acks)
-            ids, attempts = [one.message_id for one in batch], [one.attempt for one in batch]
+            ids = [one.message_id for one in batch]
+            body = {"ids": ids, "attempts": [one.attempt for one in batch]}
             try:
-                response = await self._post_compatibly("/messages/ack", {"ids": ids}, {"attempts": attempts})
+                response = await self._transport.run(Call("POST", "/messages/ack", body))
             except Exception:
                 self._pending_acks.remove(lease)
                 raise
@@ -129,15 +122,6 @@ class Leases:
         for acked, result in zip(ids, response["results"], strict=True):
             if "code" in result:
                 logger.warning("the hub refused the ack of %s: %s", acked, result["detail"])
-
-    async def _post_compatibly(self, target: str, body: dict[str, Any], newer: dict[str, Any]) -> Any:
-        """`newer` has the fields that an older hub refuses."""
-        try:
-            return await self._transport.run(Call("POST", target, body | newer))
-        except HubError as error:
-            if not any(field["pointer"].removeprefix("/") in newer for field in error.errors):
-                raise
-        return await self._transport.run(Call("POST", target, body))
 
 
 def is_refusal(error: Exception) -> bool:

@@ -120,7 +120,7 @@ class Retry(Exception):
 class Snooze(Retry):
     """Raise it to get the message again in `after` seconds, without using a retry. Other messages go on.
 
-    `Snooze(60)` is short for `Snooze(after=60)`. A hub before 0.6 uses a retry.
+    `Snooze(60)` is short for `Snooze(after=60)`.
     """
 
     _DEFAULT_REASON = "the handler snoozed the message"

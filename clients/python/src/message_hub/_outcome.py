@@ -54,7 +54,7 @@ def classify(message_id: str, error: BaseException) -> Failure:
             return Failure("rejected", _reason(error))
         case Snooze(after=after):
             seconds = math.ceil(min(max(after or 0, 1), _MAX_DELAY_SECONDS))
-            return Failure("retry", _reason(error), seconds, only_this=True, snooze=True)
+            return Failure("retry", _reason(error), seconds, snooze=True)
         case Retry(after=after, only_this=only_this):
             delay = None if after is None else math.ceil(min(max(after, 0), _MAX_DELAY_SECONDS))
             return Failure("retry", _reason(error), delay, only_this=only_this)

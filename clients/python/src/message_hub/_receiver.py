@@ -163,9 +163,7 @@ def _respond(call_id: str, result: Result) -> Response:
 
     failure = classify(call_id, result)
     if failure.snooze:
-        # A hub before 0.6 knows only `Retry-After`.
-        delay = str(failure.delay)
-        return Response.error(423, failure.reason, {"hub-snooze": delay, "retry-after": delay})
+        return Response.error(423, failure.reason, {"hub-snooze": str(failure.delay)})
     if failure.delay:
         status = 423 if failure.only_this else 429
         return Response.error(status, failure.reason, {"retry-after": str(failure.delay)})

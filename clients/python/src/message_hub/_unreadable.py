@@ -15,7 +15,7 @@ Part = Literal["type", "content"]
 
 
 class Unreadable(Exception):
-    """The hub decides what follows. One before 0.5 sees only the `Retry` or `Reject` of a subclass."""
+    """The hub decides what follows. `testing.deliver` has none, so it raises a `Retry` or a `Reject`."""
 
     message_id: str
     part: Part

@@ -76,7 +76,6 @@ func slow(ctx context.Context, _ messagehub.Message[any], tx *sql.Tx) error {
 	return nil
 }
 
-// open has the type and the table of the handler in the manual of 0.5.0.
 func open(ctx context.Context, message messagehub.Message[string], tx *sql.Tx) error {
 	if _, err := tx.ExecContext(ctx, "INSERT INTO accounts (name) VALUES ($1)", message.Content); err != nil {
 		return err
