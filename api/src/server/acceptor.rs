@@ -11,8 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::raw;
-use crate::problem::Problem;
+use crate::problem::{PROBLEM_JSON, Problem};
 
 /// How long a rejected caller may take to read the reason.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,7 +66,13 @@ pub(super) async fn handshake(
 async fn reject_plaintext(mut stream: Stream) -> std::io::Result<()> {
     let problem =
         Problem::new(code::BAD_REQUEST, "this port accepts only HTTPS: begin the URL with https://");
-    stream.write_all(&raw::problem_response(&problem)).await?;
+    let body = serde_json::to_string(&problem.body(None, None))?;
+    let response = format!(
+        "HTTP/1.1 {}\r\ncontent-type: {PROBLEM_JSON}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
+        problem.status(),
+        body.len()
+    );
+    stream.write_all(response.as_bytes()).await?;
     stream.shutdown().await?;
     let mut rest = [0; 4_096];
     while stream.read(&mut rest).await? > 0 {}

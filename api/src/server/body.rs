@@ -10,11 +10,10 @@ use axum::BoxError;
 use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use hub_core::port::Clock;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
 
-use super::io::{Activity, RequestGuard};
+use super::activity::{Activity, RequestGuard};
 
 /// How long a client that is answered early may go on sending.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -123,8 +122,7 @@ impl Drop for IncomingBody {
 /// The body of a response of unknown length. Its connection counts as busy until the body ends.
 pub(super) struct StreamingBody {
     pub(super) body: Body,
-    pub(super) busy: Option<RequestGuard>,
-    pub(super) clock: Arc<dyn Clock>,
+    pub(super) _busy: RequestGuard,
 }
 
 impl HttpBody for StreamingBody {
@@ -144,13 +142,5 @@ impl HttpBody for StreamingBody {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
-    }
-}
-
-impl Drop for StreamingBody {
-    fn drop(&mut self) {
-        if let Some(busy) = self.busy.take() {
-            busy.end(self.clock.instant());
-        }
     }
 }

@@ -1,10 +1,10 @@
 //! The accept loop: connection limits, deadlines on what arrives, and an orderly end.
 
 mod acceptor;
+mod activity;
 mod body;
 mod io;
 mod options;
-mod raw;
 
 use std::future::Future;
 use std::future::poll_fn;
@@ -37,9 +37,10 @@ use crate::metrics::Metrics;
 use crate::router::{router, with_pages};
 use crate::trace::PeerAddr;
 pub(crate) use acceptor::Acceptor;
+use activity::{Activity, RequestGuard};
 pub(crate) use body::drain;
 use body::{IncomingBody, StreamingBody, UnreadBody};
-use io::{Activity, RequestGuard, TimeoutStream};
+use io::TrackedStream;
 pub use options::ServerOptions;
 
 /// How often to log refusals that were only counted.
@@ -203,31 +204,37 @@ impl Server {
             Ok(stream) => stream,
             Err(handshake_error) => return self.metrics.rejected(handshake_error.reason()),
         };
-        let activity = Arc::new(Activity::new(self.clock.instant()));
-        let io = TimeoutStream::new(stream, Arc::clone(&activity), Arc::clone(&self.clock), &self.options);
+        let activity = Arc::new(Activity::new(Arc::clone(&self.clock)));
+        let io = TrackedStream::new(stream, Arc::clone(&activity));
         let server = Arc::clone(&self);
         let request_activity = Arc::clone(&activity);
         let service = service_fn(move |mut request: Request<Incoming>| {
             origin.map(|origin| request.extensions_mut().insert(origin));
             request.extensions_mut().insert(request_activity.half_close.clone());
             // Not within the future: the library may read the end of the input before it first polls that.
-            let guard = request_activity.begin();
+            let guard = request_activity.begin(request.version());
             Arc::clone(&server).handle(request, Arc::clone(&request_activity), guard)
         });
         let builder = self.builder();
         let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
-        let result = tokio::select! {
-            result = connection.as_mut() => result,
-            () = stop.cancelled() => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
+        let served = async {
+            tokio::select! {
+                result = connection.as_mut() => result,
+                () = stop.cancelled() => {
+                    connection.as_mut().graceful_shutdown();
+                    connection.await
+                }
             }
         };
-        if let Some(reason) = activity.expired() {
-            self.metrics.rejected(reason);
-        }
-        if let Err(error) = result {
-            tracing::debug!(error = &*error, "a connection ended");
+        tokio::select! {
+            // A request that has arrived is read first, however late this task runs.
+            biased;
+            result = served => {
+                if let Err(error) = result {
+                    tracing::debug!(error = &*error, "a connection ended");
+                }
+            }
+            reason = activity.timed_out(&self.options) => self.metrics.rejected(reason),
         }
     }
 
@@ -248,12 +255,10 @@ impl Server {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if response.body().size_hint().exact().is_some() {
-            guard.end(self.clock.instant());
             return Ok(response);
         }
         // A streamed answer keeps the connection busy until its end.
-        Ok(response
-            .map(|body| Body::new(StreamingBody { body, busy: Some(guard), clock: Arc::clone(&self.clock) })))
+        Ok(response.map(|body| Body::new(StreamingBody { body, _busy: guard })))
     }
 
     fn builder(&self) -> Builder<TrackedExecutor> {
@@ -261,7 +266,7 @@ impl Server {
         builder
             .http1()
             .timer(TokioTimer::new())
-            // Header and idle times are checked below HTTP, where a response can still be written.
+            // `Activity` has separate limits for a header and for an idle connection.
             .header_read_timeout(None)
             .max_buf_size(self.options.max_header_bytes.max(8_192));
         builder

@@ -70,19 +70,28 @@ async fn read_response(stream: &mut TcpStream) -> String {
 const PROBE: &[u8] = b"GET /livez HTTP/1.1\r\nhost: hub\r\n\r\n";
 
 #[tokio::test]
-async fn a_connection_that_sends_nothing_gets_a_problem() {
+async fn a_connection_whose_header_is_late_is_closed() {
     let running =
         serve(Harness::new(), |options| options.header_timeout = Duration::from_millis(100).into()).await;
     let mut silent = TcpStream::connect(running.address).await.unwrap();
-    let text = read_to_end(&mut silent).await;
-    assert!(text.starts_with("HTTP/1.1 408 ") && text.contains("HUB-1009"), "{text}");
+    assert_eq!(read_to_end(&mut silent).await, "");
     let mut slow = TcpStream::connect(running.address).await.unwrap();
     slow.write_all(b"GET /livez HTTP/1.1\r\nhost: h").await.unwrap();
-    let text = read_to_end(&mut slow).await;
-    assert!(text.starts_with("HTTP/1.1 408 ") && text.contains("HUB-1009"), "{text}");
-    let mut fine = TcpStream::connect(running.address).await.unwrap();
-    fine.write_all(PROBE).await.unwrap();
-    assert!(read_response(&mut fine).await.starts_with("http/1.1 200"));
+    assert_eq!(read_to_end(&mut slow).await, "");
+}
+
+#[tokio::test]
+async fn the_limit_for_a_later_header_begins_with_its_first_byte() {
+    let running =
+        serve(Harness::new(), |options| options.header_timeout = Duration::from_millis(100).into()).await;
+    let mut stream = TcpStream::connect(running.address).await.unwrap();
+    for _ in 0..2 {
+        stream.write_all(PROBE).await.unwrap();
+        assert!(read_response(&mut stream).await.starts_with("http/1.1 200"));
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+    stream.write_all(b"GET /livez HTTP/1.1\r\nhost: h").await.unwrap();
+    assert_eq!(read_to_end(&mut stream).await, "");
 }
 
 #[tokio::test]
@@ -105,25 +114,25 @@ async fn a_connection_is_closed_when_it_is_idle_after_a_long_request() {
 }
 
 #[tokio::test]
-async fn headers_that_are_no_http_get_a_problem() {
+async fn malformed_and_oversized_headers_are_refused() {
     let running = serve(Harness::new(), |_| {}).await;
     let long = "y".repeat(200_000);
-    for (request, code) in [
-        ("NONSENSE\r\n\r\n".to_owned(), "HUB-1002"),
-        (format!("GET / HTTP/1.1\r\nx: {long}\r\n\r\n"), "HUB-1012"),
-        (format!("GET /{long} HTTP/1.1\r\n\r\n"), "HUB-1011"),
-        ("GET /livez HTTP/1.1\r\nconnection: close\r\n\r\n".to_owned(), "HUB-1002"),
-    ] {
+    for request in [format!("GET / HTTP/1.1\r\nx: {long}\r\n\r\n"), format!("GET /{long} HTTP/1.1\r\n\r\n")] {
         let mut stream = TcpStream::connect(running.address).await.unwrap();
         // The server may answer and close the connection before it has read everything.
         let _refused = stream.write_all(request.as_bytes()).await;
         let text = read_to_end(&mut stream).await;
-        assert!(text.is_empty() || text.contains(code), "{text}");
+        assert!(text.is_empty() || text.starts_with("HTTP/1.1 431 "), "{text}");
     }
-    let mut stream = TcpStream::connect(running.address).await.unwrap();
-    stream.write_all(b"NONSENSE\r\n\r\n").await.unwrap();
-    let text = read_to_end(&mut stream).await;
-    assert!(text.starts_with("HTTP/1.1 400 ") && text.contains("application/problem+json"), "{text}");
+    for (request, expected) in [
+        ("NONSENSE\r\n\r\n", "HTTP/1.1 400 "),
+        ("GET /livez HTTP/1.1\r\nconnection: close\r\n\r\n", "HUB-1002"),
+    ] {
+        let mut stream = TcpStream::connect(running.address).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let text = read_to_end(&mut stream).await;
+        assert!(text.contains(expected), "{text}");
+    }
 }
 
 #[tokio::test]
@@ -356,6 +365,21 @@ async fn http2_without_upgrade() {
         // Longer than a header may take: between requests HTTP/2 has no header under way.
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
+}
+
+#[tokio::test]
+async fn an_idle_http2_connection_is_closed() {
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    let running = serve(Harness::new(), |options| options.idle_timeout = Duration::from_millis(500)).await;
+    let stream = TcpStream::connect(running.address).await.unwrap();
+    let (mut sender, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+    let connection = TaskTracker::new().spawn(connection);
+    let request = axum::http::Request::get("http://hub/livez").body(axum::body::Body::empty()).unwrap();
+    let response = tokio::time::timeout(TIMEOUT, sender.send_request(request)).await.unwrap().unwrap();
+    assert_eq!(response.status(), 200);
+    // It may end with a reset.
+    let _ended = tokio::time::timeout(TIMEOUT, connection).await.unwrap().unwrap();
 }
 
 /// Begins to watch, over HTTP/1.1.

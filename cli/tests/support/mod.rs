@@ -264,8 +264,8 @@ pub(crate) struct Http(Client<HttpConnector, Full<Bytes>>);
 
 impl Http {
     pub(crate) fn new() -> Self {
-        // A node answers 408 on a connection that has brought no request for ten seconds, and a pool may hold
-        // spare ones.
+        // A node closes a connection that has brought no request for ten seconds, and a pool may hold spare
+        // ones.
         Self(Client::builder(TokioExecutor::new()).pool_idle_timeout(Duration::from_secs(5)).build_http())
     }
 
