@@ -1,8 +1,15 @@
 //! The client of the collector: OTLP over gRPC or HTTP, with the messages and the gRPC client of
 //! `opentelemetry-proto`.
 //!
-//! `opentelemetry-otlp` would hide what the hub reports: how many spans a collector rejects, and the message
-//! of a gRPC status.
+//! `opentelemetry-otlp` 0.33 does not serve:
+//!
+//! - It reports success when the collector rejects a part of a batch, so those spans would count as sent.
+//! - Its errors are plain text, which does not say whether a retry can help. They lack the message of a gRPC
+//!   status, and over HTTP the cause of a failed connection, such as an untrusted certificate.
+//! - It reads the environment itself. Headers from there override those of our settings, and the build of
+//!   its exporter fails on `OTEL_EXPORTER_OTLP_COMPRESSION`, which may be meant for other programs, unless
+//!   that algorithm is compiled in.
+//! - It would replace only the two `export_…` methods. TLS and the proxy need our own connector either way.
 
 use std::error::Error as _;
 use std::io;
