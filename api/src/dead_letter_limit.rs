@@ -9,7 +9,7 @@ use hub_core::id::ServiceName;
 use hub_core::message::{DeadLetterLoad, DeadLetterSpace};
 use hub_core::port::StoreError;
 use parking_lot::RwLock;
-use prometheus::{Gauge, Registry};
+use prometheus::{Gauge, Registry, register_gauge_with_registry};
 
 use crate::hub::Hub;
 
@@ -41,9 +41,11 @@ pub(crate) struct DeadLetterLimit {
 
 impl DeadLetterLimit {
     pub(crate) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let about = "Share of messages.dead_letter_bytes that all dead letters take; 0 without a limit";
-        let ratio = Gauge::new("hub_dead_letter_limit_ratio", about)?;
-        registry.register(Box::new(ratio.clone()))?;
+        let ratio = register_gauge_with_registry!(
+            "hub_dead_letter_limit_ratio",
+            "Share of messages.dead_letter_bytes that all dead letters take; 0 without a limit",
+            registry
+        )?;
         Ok(Self { sampler: tokio::sync::Mutex::default(), status: RwLock::default(), ratio })
     }
 

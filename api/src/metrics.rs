@@ -9,26 +9,24 @@ use hub_core::id::ServiceName;
 use hub_core::stats::Outboxes;
 use parking_lot::RwLock;
 use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+    Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry,
+    register_histogram_vec_with_registry, register_int_counter_vec_with_registry,
+    register_int_counter_with_registry, register_int_gauge_vec_with_registry,
+    register_int_gauge_with_registry,
 };
 
 /// Upper bounds in seconds: from a response served from memory to one that waited for its deadline.
 const BUCKETS: &[f64] =
     &[0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0];
 
-/// The metric handles.
 pub struct Metrics {
-    /// Requests in flight.
     pub in_flight: IntGauge,
-    /// Open connections.
     pub connections: IntGauge,
     /// Bytes of request bodies that were read.
     pub body_bytes: IntCounter,
-    /// Messages accepted.
     pub accepted: IntCounter,
     /// Messages that had been accepted before, with the same key.
     pub replayed: IntCounter,
-    /// Messages refused.
     pub refused: IntCounter,
     /// Requests whose token is signed with `OTHER_SECRET_KEY`.
     pub other_key_requests: IntCounter,
@@ -61,91 +59,87 @@ impl Metrics {
     /// # Errors
     /// When metrics of these names are registered already.
     pub fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let messages = IntCounterVec::new(
-            Opts::new(
-                "hub_messages_sent_total",
-                "Messages sent to this node, by result: accepted, replayed or refused",
-            ),
+        let messages = register_int_counter_vec_with_registry!(
+            "hub_messages_sent_total",
+            "Messages sent to this node, by result: accepted, replayed or refused",
             &["result"],
+            registry
         )?;
         let metrics = Self {
-            in_flight: IntGauge::new("hub_http_requests_in_flight", "HTTP requests in progress")?,
-            connections: IntGauge::new("hub_http_connections", "Open client connections")?,
-            body_bytes: IntCounter::new(
+            in_flight: register_int_gauge_with_registry!(
+                "hub_http_requests_in_flight",
+                "HTTP requests in progress",
+                registry
+            )?,
+            connections: register_int_gauge_with_registry!(
+                "hub_http_connections",
+                "Open client connections",
+                registry
+            )?,
+            body_bytes: register_int_counter_with_registry!(
                 "hub_http_request_body_bytes_total",
                 "Bytes read from HTTP request bodies",
+                registry
             )?,
             accepted: messages.with_label_values(&["accepted"]),
             replayed: messages.with_label_values(&["replayed"]),
             refused: messages.with_label_values(&["refused"]),
-            requests: IntCounterVec::new(
-                Opts::new("hub_http_requests_total", "HTTP requests answered, by route, method and status"),
+            requests: register_int_counter_vec_with_registry!(
+                "hub_http_requests_total",
+                "HTTP requests answered, by route, method and status",
                 &["route", "method", "status"],
+                registry
             )?,
-            seconds: HistogramVec::new(
-                HistogramOpts::new(
-                    "hub_http_request_seconds",
-                    "Time from an HTTP request's headers to its response, in seconds, by route and method",
-                )
-                .buckets(BUCKETS.to_vec()),
+            seconds: register_histogram_vec_with_registry!(
+                "hub_http_request_seconds",
+                "Time from an HTTP request's headers to its response, in seconds, by route and method",
                 &["route", "method"],
+                BUCKETS.to_vec(),
+                registry
             )?,
-            rejected: IntCounterVec::new(
-                Opts::new("hub_http_rejected_total", "Requests rejected and connections closed, by reason"),
+            rejected: register_int_counter_vec_with_registry!(
+                "hub_http_rejected_total",
+                "Requests rejected and connections closed, by reason",
                 &["reason"],
+                registry
             )?,
-            rate_limited: IntCounterVec::new(
-                Opts::new(
-                    "hub_messages_rate_limited_total",
-                    "Messages refused by a rate limit, by limit: caller or target",
-                ),
+            rate_limited: register_int_counter_vec_with_registry!(
+                "hub_messages_rate_limited_total",
+                "Messages refused by a rate limit, by limit: caller or target",
                 &["limit"],
+                registry
             )?,
-            waits: IntCounterVec::new(
-                Opts::new(
-                    "hub_message_waits_total",
-                    "Requests that waited for the end of a message, by result: ended or timed_out",
-                ),
+            waits: register_int_counter_vec_with_registry!(
+                "hub_message_waits_total",
+                "Requests that waited for the end of a message, by result: ended or timed_out",
                 &["result"],
+                registry
             )?,
-            other_key_requests: IntCounter::new(
+            other_key_requests: register_int_counter_with_registry!(
                 "hub_auth_other_key_requests_total",
                 "Requests whose token is signed with OTHER_SECRET_KEY",
+                registry
             )?,
-            late_signals: IntCounter::new(
+            late_signals: register_int_counter_with_registry!(
                 "hub_saga_late_signals_total",
                 "Signals that were refused because their saga had begun to compensate",
+                registry
             )?,
-            denials: IntCounterVec::new(
-                Opts::new(
-                    "hub_access_denials_total",
-                    "What access rules have not allowed, by mode: enforce or report",
-                ),
+            denials: register_int_counter_vec_with_registry!(
+                "hub_access_denials_total",
+                "What access rules have not allowed, by mode: enforce or report",
                 &["mode"],
+                registry
             )?,
-            outboxes: IntGaugeVec::new(
-                Opts::new(
-                    "hub_service_outbox_unhealthy",
-                    "1 if the outbox is stuck or shared, or its relays fail or are silent, by service",
-                ),
+            outboxes: register_int_gauge_vec_with_registry!(
+                "hub_service_outbox_unhealthy",
+                "1 if the outbox is stuck or shared, or its relays fail or are silent, by service",
                 &["service"],
+                registry
             )?,
             outbox_labels: RwLock::default(),
             series: RwLock::default(),
         };
-        registry.register(Box::new(metrics.in_flight.clone()))?;
-        registry.register(Box::new(metrics.connections.clone()))?;
-        registry.register(Box::new(metrics.body_bytes.clone()))?;
-        registry.register(Box::new(messages))?;
-        registry.register(Box::new(metrics.requests.clone()))?;
-        registry.register(Box::new(metrics.seconds.clone()))?;
-        registry.register(Box::new(metrics.rejected.clone()))?;
-        registry.register(Box::new(metrics.rate_limited.clone()))?;
-        registry.register(Box::new(metrics.waits.clone()))?;
-        registry.register(Box::new(metrics.other_key_requests.clone()))?;
-        registry.register(Box::new(metrics.late_signals.clone()))?;
-        registry.register(Box::new(metrics.denials.clone()))?;
-        registry.register(Box::new(metrics.outboxes.clone()))?;
 
         for mode in AccessMode::ALL {
             metrics.denials.with_label_values(&[mode.as_str()]);

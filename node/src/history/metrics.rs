@@ -2,7 +2,9 @@
 
 use hub_core::port::StoreStatus;
 use hub_core::time::Timestamp;
-use prometheus::{Gauge, IntCounter, Registry};
+use prometheus::{
+    Gauge, IntCounter, Registry, register_gauge_with_registry, register_int_counter_with_registry,
+};
 
 pub(crate) struct Metrics {
     used: Gauge,
@@ -15,34 +17,36 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn register(registry: &Registry) -> prometheus::Result<Self> {
-        let gauge = |name: &str, help: &str| {
-            let gauge = Gauge::new(name, help)?;
-            registry.register(Box::new(gauge.clone())).map(|()| gauge)
-        };
-        let trimmed = IntCounter::new(
-            "hub_store_trimmed_messages_total",
-            "Finished messages that this node deleted for the byte limit while it led",
-        )?;
-        registry.register(Box::new(trimmed.clone()))?;
-
         Ok(Self {
-            used: gauge("hub_store_used_bytes", "Size of the data in the built-in store, in bytes")?,
-            limit: gauge(
+            used: register_gauge_with_registry!(
+                "hub_store_used_bytes",
+                "Size of the data in the built-in store, in bytes",
+                registry
+            )?,
+            limit: register_gauge_with_registry!(
                 "hub_store_limit_bytes",
                 "Size above which the oldest finished messages are deleted, in bytes; +Inf without a limit",
+                registry
             )?,
-            history: gauge(
+            history: register_gauge_with_registry!(
                 "hub_store_history_seconds",
                 "How far back the built-in store has all finished messages, in seconds",
+                registry
             )?,
-            full_in: gauge(
+            full_in: register_gauge_with_registry!(
                 "hub_store_full_in_seconds",
                 "Time until the store fills the disk at its growth of the last hour, in seconds; +Inf if it does not",
+                registry
             )?,
-            trimmed,
-            erasure_pending: gauge(
+            trimmed: register_int_counter_with_registry!(
+                "hub_store_trimmed_messages_total",
+                "Finished messages that this node deleted for the byte limit while it led",
+                registry
+            )?,
+            erasure_pending: register_gauge_with_registry!(
                 "hub_store_erasure_pending_seconds",
                 "Age of the first erasure whose content this node's database file may still hold, in seconds; 0 if none",
+                registry
             )?,
         })
     }

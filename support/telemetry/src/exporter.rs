@@ -18,7 +18,7 @@ use opentelemetry_sdk::trace::{
     BatchConfigBuilder, BatchSpanProcessor, SpanData, SpanExporter, SpanProcessor,
 };
 use parking_lot::Mutex;
-use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
+use prometheus::{IntCounter, Registry, register_int_counter_vec_with_registry};
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -44,7 +44,6 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Why the export of spans cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
-    /// Its certificate authorities cannot be used.
     #[error("the certificate authorities of the collector cannot be used")]
     Trust(#[from] TrustError),
     /// A metric of the same name exists.
@@ -74,9 +73,12 @@ impl Options {
         let resource = Resource::builder_empty().with_attributes(attributes).build();
         let client = OtlpClient::new(&self, authorities, KEEP_ALIVE)?;
 
-        let opts = Opts::new("hub_spans_total", "Trace spans of this node, by result: sent or dropped");
-        let counters = IntCounterVec::new(opts, &["result"])?;
-        registry.register(Box::new(counters.clone()))?;
+        let counters = register_int_counter_vec_with_registry!(
+            "hub_spans_total",
+            "Trace spans of this node, by result: sent or dropped",
+            &["result"],
+            registry
+        )?;
 
         let shared = Arc::new(Shared {
             client,
