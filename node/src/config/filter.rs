@@ -8,31 +8,14 @@ use tracing_subscriber::filter::{Directive, ParseError};
 const QUIET_LIBRARIES: &str = "openraft=off,h2=warn,hyper=warn,tonic=warn,tower=warn,sqlx=warn,raft_log=error,chunked_wal=error,\
      lapin=off,rustls=warn";
 
-/// The crate names that released versions logged under, and where their lines come from. Filters may use
-/// either.
-const RENAMED: [(&str, &str); 4] = [
-    ("hub_config", "hub_node::config"),
-    ("hub_node_runtime", "hub_node_workers"),
-    ("hub_spans", "hub_telemetry"),
-    ("hub_tools", "hub_devtools"),
-];
-
 /// The filter for a level such as `debug` or `warn,hub_raft=debug`. What it does not name is logged at
 /// `info`, and libraries stay quiet.
 ///
 /// # Errors
 /// The text is not a valid filter.
 pub fn filter(level: &str) -> Result<EnvFilter, ParseError> {
-    let directives: Vec<String> =
-        level.split(',').map(|directive| at_most_debug(&current_name(directive))).collect();
+    let directives: Vec<String> = level.split(',').map(at_most_debug).collect();
     EnvFilter::builder().parse(format!("info,{QUIET_LIBRARIES},{}", directives.join(",")))
-}
-
-fn current_name(directive: &str) -> String {
-    RENAMED
-        .iter()
-        .find_map(|(old, new)| Some(format!("{new}{}", directive.strip_prefix(old)?)))
-        .unwrap_or_else(|| directive.to_owned())
 }
 
 /// At `trace`, libraries log the bytes that they send and receive, with credentials and the content of
@@ -53,23 +36,6 @@ mod tests {
         assert!(filter("debug").contains("rustls=warn"));
         assert!(filter("info,rustls=debug").contains("rustls=debug"));
         assert!(!filter("info,lapin=error").contains("lapin=off"));
-    }
-
-    #[test]
-    fn filters_on_the_crate_names_of_0_2_keep_working() {
-        let enabled = |level| {
-            let subscriber = tracing_subscriber::fmt().with_env_filter(filter(level).unwrap()).finish();
-            tracing::subscriber::with_default(subscriber, || {
-                [
-                    tracing::enabled!(target: "hub_node::wiring", tracing::Level::DEBUG),
-                    tracing::enabled!(target: "hub_node_workers::worker", tracing::Level::DEBUG),
-                    tracing::enabled!(target: "hub_telemetry::recorder", tracing::Level::DEBUG),
-                ]
-            })
-        };
-        assert_eq!(enabled("hub_node=debug"), [true, true, false]);
-        assert_eq!(enabled("hub_node_runtime=debug"), [false, true, false]);
-        assert_eq!(enabled("warn,hub_spans"), [false, false, true]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ const LEVEL_ALIASES: [(&str, &[&str]); 6] = [
 ];
 
 /// The modules that can be selected by name alone: those of the program, and libraries that log.
-const MODULES: [&str; 23] = [
+const MODULES: [&str; 22] = [
     "hub_api",
     "hub_console",
     "hub_core",
@@ -26,8 +26,6 @@ const MODULES: [&str; 23] = [
     "hub_outbound",
     "hub_raft",
     "hub_telemetry",
-    // The name of `hub_telemetry` in released versions.
-    "hub_spans",
     "hub_storage",
     "hub_tls",
     "message_hub",
@@ -108,8 +106,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_crate_can_be_selected_by_its_released_name() {
-        for level in ["warn,hub_spans", "warn,hub_node_runtime"] {
+    fn a_crate_can_be_selected_by_its_name_alone() {
+        for level in ["warn,hub_telemetry", "warn,hub_node_workers"] {
             assert_eq!(&*LogLevel::parse(&Raw::Text(level.to_owned())).unwrap(), level);
         }
     }

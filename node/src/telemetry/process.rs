@@ -7,7 +7,7 @@ use hub_tls::Tls;
 use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry};
+use prometheus::{IntCounterVec, Opts, Registry, register_int_gauge_vec_with_registry};
 
 use super::certificates::CertificateCollector;
 use super::disk::DiskCollector;
@@ -22,13 +22,15 @@ pub fn register(registry: &Registry) -> Result<(), prometheus::Error> {
         registry.register(process)?;
     }
     registry.register(Box::new(NetworkCollector::new()?))?;
-    let build = IntGaugeVec::new(
-        Opts::new("hub_build_info", "Version and build profile of this node; always 1"),
+    let build = register_int_gauge_vec_with_registry!(
+        "hub_build_info",
+        "Version and build profile of this node; always 1",
         &["version", "profile"],
+        registry
     )?;
     let profile = if cfg!(debug_assertions) { "debug" } else { "release" };
     build.with_label_values(&[env!("CARGO_PKG_VERSION"), profile]).set(1);
-    registry.register(Box::new(build))
+    Ok(())
 }
 
 /// Adds metrics of the disk and the certificates that a node uses.
@@ -51,28 +53,18 @@ pub fn register_files(
 /// Bytes over the network interfaces of this process's network namespace, read whenever metrics are
 /// collected.
 struct NetworkCollector {
-    received: IntGaugeVec,
-    sent: IntGaugeVec,
-    /// The same, named and typed as Prometheus requires.
-    total: [IntCounterVec; 2],
+    received: IntCounterVec,
+    sent: IntCounterVec,
     /// Held by one reader at a time, which advances the counters to the system's values.
     collect_lock: Mutex<()>,
 }
 
 impl NetworkCollector {
     fn new() -> Result<Self, prometheus::Error> {
-        let gauge = |name: &str, help: &str| IntGaugeVec::new(Opts::new(name, help), &["interface"]);
-        let total = |name: &str, help: &str| IntCounterVec::new(Opts::new(name, help), &["interface"]);
+        let counter = |name: &str, help: &str| IntCounterVec::new(Opts::new(name, help), &["interface"]);
         Ok(Self {
-            received: gauge(
-                "hub_network_received_bytes",
-                "Bytes received since the interface came up, by interface",
-            )?,
-            sent: gauge("hub_network_sent_bytes", "Bytes sent since the interface came up, by interface")?,
-            total: [
-                total("hub_network_received_bytes_total", "Bytes received, by interface")?,
-                total("hub_network_sent_bytes_total", "Bytes sent, by interface")?,
-            ],
+            received: counter("hub_network_received_bytes_total", "Bytes received, by interface")?,
+            sent: counter("hub_network_sent_bytes_total", "Bytes sent, by interface")?,
             collect_lock: Mutex::default(),
         })
     }
@@ -80,23 +72,18 @@ impl NetworkCollector {
 
 impl Collector for NetworkCollector {
     fn desc(&self) -> Vec<&Desc> {
-        let total = self.total.iter().flat_map(Collector::desc);
-        self.received.desc().into_iter().chain(self.sent.desc()).chain(total).collect()
+        [self.received.desc(), self.sent.desc()].concat()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
         let _reading = self.collect_lock.lock();
         for InterfaceTraffic { name, received, sent } in hub_platform::network_traffic() {
-            let interface = name.as_str();
-            self.received.with_label_values(&[interface]).set(received);
-            self.sent.with_label_values(&[interface]).set(sent);
-            for (total, now) in self.total.iter().zip([received, sent]) {
-                let total = total.with_label_values(&[interface]);
+            for (counter, now) in [(&self.received, received), (&self.sent, sent)] {
+                let total = counter.with_label_values(&[name.as_str()]);
                 total.inc_by(u64::try_from(now).unwrap_or(0).saturating_sub(total.get()));
             }
         }
-        let total = self.total.iter().flat_map(Collector::collect);
-        self.received.collect().into_iter().chain(self.sent.collect()).chain(total).collect()
+        [self.received.collect(), self.sent.collect()].concat()
     }
 }
 
@@ -113,7 +100,7 @@ mod tests {
             "process_resident_memory_bytes",
             "process_cpu_seconds_total",
             "hub_build_info",
-            "hub_network_sent_bytes",
+            "hub_network_sent_bytes_total",
         ] {
             assert!(names.iter().any(|name| name == wanted), "{wanted} is missing in {names:?}");
         }
