@@ -1,31 +1,22 @@
-//! Assembles the REST interface from the parts of a node.
+//! Starts the REST interface and the console.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_api::auth::Access;
 use hub_api::{Hub, Options, Ports, SESSION_COOKIE, Server, ServerOptions, ShutdownNotice};
-use hub_core::control::{Command, Reply, State};
 use hub_core::message::Limits;
-use hub_core::port::{
-    AuditLog, Backups, BreakerPeers, BreakerView, ClusterControl, ConsumerQueue, CopyBarrier, MessageStore,
-    NodeStats, Replicator, SharedCache, TransactionNotifier, TransactionStore,
-};
 use hub_core::reloadable::Reloadable;
-use hub_core::time::Timestamp;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_workers::targets::TargetPolicy;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 use super::cache;
-use super::consumers::ConsumerPorts;
-use super::delivery::HealthPorts;
 use crate::auth::sso::OpenIdConnect;
 use crate::config::Config;
 use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
+use crate::history::follow_retention;
 use crate::open_files::ConnectionLimits;
 
 const SERVER_TASK: TaskKind =
@@ -38,88 +29,16 @@ const TRAFFIC_INTERVAL: Duration = Duration::from_secs(60);
 const OUTBOX_INTERVAL: Duration = Duration::from_secs(10);
 const DEAD_LETTER_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The parts that the interface shows and controls.
-pub(crate) struct Parts {
-    /// The messages.
-    pub store: Arc<dyn MessageStore>,
-    /// Messages that wait for a transaction, and transactions that have ended.
-    pub transactions: Arc<dyn TransactionStore>,
-    /// The messages, for consumers.
-    pub consumer_queue: Arc<dyn ConsumerQueue>,
-    /// Serves consumers, and callers that wait.
-    pub consumers: ConsumerPorts,
-    /// The log of operator actions.
-    pub audit: Arc<dyn AuditLog>,
-    /// Reports the progress of transactions.
-    pub notifier: Arc<dyn TransactionNotifier>,
-    /// The cache that the nodes share.
-    pub cache: Arc<dyn SharedCache>,
-    /// Proposes control commands.
-    pub control: Arc<dyn Replicator<Command, Reply>>,
-    /// Tells when the database has a change of the control state.
-    pub control_copy: Arc<dyn CopyBarrier>,
-    /// The control state.
-    pub state: watch::Receiver<State>,
-    /// The cluster.
-    pub cluster: Arc<dyn ClusterControl>,
-    /// Reports the health of instances, and calls them.
-    pub instances: HealthPorts,
-    /// The breakers as this node sees them.
-    pub breakers: Arc<dyn BreakerView>,
-    /// The breakers as the other nodes see them.
-    pub breaker_peers: Arc<dyn BreakerPeers>,
-    /// The statistics of all nodes.
-    pub node_stats: Arc<dyn NodeStats>,
-    /// Takes backups.
-    pub backups: Arc<dyn Backups>,
-    /// Which URLs may be registered.
-    pub targets: TargetPolicy,
-    /// It has subscribed to the settings earlier, so it is up to date when the options change.
-    pub deleted_until: Reloadable<Timestamp>,
-}
-
 /// Starts the server. Returns the handle that sends clients elsewhere before the node ends.
 ///
 /// # Errors
 /// The metrics cannot be registered.
 pub(crate) fn start(
     context: &NodeContext,
-    parts: Parts,
+    ports: Ports,
     listeners: Vec<TcpListener>,
 ) -> Result<ShutdownNotice, CodedError> {
-    let targets = parts.targets;
-    let hub = Hub::new(Ports {
-        store: parts.store,
-        consumer_queue: parts.consumer_queue,
-        consumers: parts.consumers.consumers,
-        watcher: parts.consumers.watcher,
-        audit: parts.audit,
-        transactions: parts.transactions,
-        transaction_notifier: parts.notifier,
-        cache: parts.cache,
-        control: parts.control,
-        control_copy: parts.control_copy,
-        view: parts.state,
-        cluster: parts.cluster,
-        health: parts.instances.reports,
-        breakers: parts.breakers,
-        peer_breakers: parts.breaker_peers,
-        heartbeats: parts.instances.heartbeats,
-        direct: parts.instances.direct,
-        backups: parts.backups,
-        stats: context.stats.clone(),
-        node_stats: parts.node_stats,
-        clock: context.dyn_clock(),
-        ids: Arc::clone(&context.ids),
-        urls: Arc::new(move |url| targets.check_url(url)),
-        access: context.verifier.clone().map_or_else(Access::open, Access::Tokens),
-        tracer: context.tracer.clone(),
-        registry: context.registry.clone(),
-        options: context
-            .settings
-            .select(move |config| Options { deleted_until: *parts.deleted_until.get(), ..options(config) }),
-    })
-    .map_err(metrics_error)?;
+    let hub = Hub::new(ports).map_err(metrics_error)?;
     let leaving = hub.shutdown();
     let counted = Arc::clone(&hub);
     context.tasks.spawn_restarting(TRAFFIC_TASK, move |_| {
@@ -152,7 +71,16 @@ pub(crate) fn start(
     Ok(leaving)
 }
 
-fn options(config: &Config) -> Options {
+/// The options of the API, which follow the settings. `folder` is the node's data folder.
+pub(super) fn options(context: &NodeContext, folder: &Path) -> Reloadable<Options> {
+    // This subscribes to the settings first, so it is up to date when the options change.
+    let deleted_until = follow_retention(context, folder);
+    context
+        .settings
+        .select(move |config| Options { deleted_until: *deleted_until.get(), ..options_from(config) })
+}
+
+fn options_from(config: &Config) -> Options {
     let max_content_bytes = usize::try_from(config.messages.max_content_bytes.0).unwrap_or(usize::MAX);
     Options {
         limits: Limits { max_content_bytes, ..Limits::default() },

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::OptionFuture;
 use hub_api::ShutdownNotice;
+use hub_api::auth::Access;
 use hub_core::control::State;
 use hub_core::error::code;
 use hub_core::id::NodeId;
@@ -25,6 +26,7 @@ use hub_node_workers::targets::{OwnPorts, TargetPolicy};
 use hub_node_workers::worker::breaker_state::BreakerStateExporter;
 use hub_outbound::SystemResolver;
 use hub_raft::{BreakerRpc, HealthRpc, Peers, ReconcilerOptions, StatsRpc, Transport};
+use prometheus::register_int_gauge_with_registry;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -45,7 +47,6 @@ use crate::data_folder::{DataFolder, Endpoints};
 use crate::database::{Database, url_of};
 use crate::error::CodedError;
 use crate::groups::Groups;
-use crate::history::follow_retention;
 use crate::identity::Identity;
 use crate::recover::first_start;
 use crate::settings::Settings;
@@ -167,30 +168,40 @@ impl Node {
         let targets = targets(&context, own_ports, &groups);
         let (health, consumers) =
             start_delivery(&context, &transport, &groups, &handles, &cluster, &cache, &targets)?;
-        let parts = api::Parts {
-            backups: backup_source(&context, &transport, &groups, folder.path()).map_err(metrics_error)?,
+        let notifier = transactions::start(&context, endpoints.node_id, &groups, &targets)?;
+        let ports = hub_api::Ports {
             store: Arc::clone(&groups.messages.store),
+            consumer_queue: Arc::clone(&groups.messages.consumers),
+            consumers: consumers.consumers,
+            watcher: consumers.watcher,
             transactions: Arc::clone(&groups.messages.transactions),
             audit: Arc::clone(&groups.messages.audit),
-            notifier: Arc::new(transactions::start(&context, endpoints.node_id, &groups, &targets)?),
+            transaction_notifier: Arc::new(notifier),
             cache: cache.port,
             control: groups.proposals(),
             control_copy: Arc::clone(&groups.messages.control_copy),
-            state: groups.state.clone(),
+            view: groups.state.clone(),
             cluster: Arc::clone(&cluster) as Arc<dyn ClusterControl>,
-            instances: health,
-            consumers,
-            consumer_queue: Arc::clone(&groups.messages.consumers),
+            health: health.reports,
             breakers: Arc::new(groups.breakers.clone()),
-            breaker_peers: Arc::new(BreakerRpc::new(&transport)),
+            peer_breakers: Arc::new(BreakerRpc::new(&transport)),
+            heartbeats: health.heartbeats,
+            direct: health.direct,
+            stats: context.stats.clone(),
             node_stats: Arc::new(share_stats(&context, &transport, folder.path())),
-            targets,
-            deleted_until: follow_retention(&context, folder.path()),
+            backups: backup_source(&context, &transport, &groups, folder.path()).map_err(metrics_error)?,
+            clock: context.dyn_clock(),
+            ids: Arc::clone(&context.ids),
+            urls: Arc::new(move |url| targets.check_url(url)),
+            access: context.verifier.clone().map_or_else(Access::open, Access::Tokens),
+            tracer: context.tracer.clone(),
+            registry: context.registry.clone(),
+            options: api::options(&context, folder.path()),
         };
         // The API takes over the listener once the startup server has sent its last response.
         startup.close();
         let _closed = startup_closed.await;
-        let shutdown_notice = api::start(&context, parts, [rest].into_iter().chain(extra).collect())?;
+        let shutdown_notice = api::start(&context, ports, [rest].into_iter().chain(extra).collect())?;
         folder.write_endpoints(&endpoints)?;
         Ok(Self { context, folder, endpoints, transport, groups, handles, cluster, peers, shutdown_notice })
     }
@@ -558,9 +569,11 @@ fn backup_source(
     groups: &Groups,
     folder: &Path,
 ) -> Result<Arc<dyn Backups>, prometheus::Error> {
-    let help = "Unix time of the last backup that this node has sent; 0 if it has sent none since its start";
-    let last_backup = prometheus::IntGauge::new("hub_last_backup_timestamp_seconds", help)?;
-    context.registry.register(Box::new(last_backup.clone()))?;
+    let last_backup = register_int_gauge_with_registry!(
+        "hub_last_backup_timestamp_seconds",
+        "Unix time of the last backup that this node has sent; 0 if it has sent none since its start",
+        context.registry
+    )?;
 
     Ok(Arc::new(BackupSource::new(BackupPorts {
         control: groups.control.clone(),
