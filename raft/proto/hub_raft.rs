@@ -517,7 +517,7 @@ pub struct WallClockRequest {}
 pub struct WallClockReply {
     #[prost(sint64, tag = "1")]
     pub wall_ms: i64,
-    /// Hub time and its date are absent until the node's clock has settled, and before 0.5.
+    /// Hub time and its date are absent until the node's clock has settled.
     #[prost(sint64, optional, tag = "2")]
     pub hub_time_ms: ::core::option::Option<i64>,
     #[prost(sint64, optional, tag = "3")]
@@ -576,7 +576,7 @@ pub struct StatusReply {
     /// The node's disk has no room for new messages.
     #[prost(bool, tag = "5")]
     pub disk_low: bool,
-    /// The node's mode of encryption between nodes: off, allow or require. Empty if its version has no such setting.
+    /// The node's mode of encryption between nodes: off, allow or require.
     #[prost(string, tag = "6")]
     pub tls: ::prost::alloc::string::String,
     /// The node is about to stop.
@@ -661,7 +661,7 @@ pub mod heartbeat_reply {
     )]
     #[repr(i32)]
     pub enum Result {
-        /// Sent by versions that do not report a result.
+        /// Never sent.
         Unsaid = 0,
         Heard = 1,
         Unknown = 2,

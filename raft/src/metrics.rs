@@ -5,10 +5,16 @@ use openraft::type_config::alias::WatchReceiverOf;
 use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{Histogram, HistogramOpts, IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
+use prometheus::{
+    Histogram, HistogramOpts, IntCounter, IntGauge, IntGaugeVec, Opts, Registry,
+    register_histogram_with_registry, register_int_counter_with_registry, register_int_gauge_with_registry,
+};
 
-use crate::log_store::LogHandle;
 use crate::type_config::{C, LogId, Metrics};
+
+const SIZE_BUCKETS: &[f64] = &[1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1_000.0];
+const SECONDS_BUCKETS: &[f64] =
+    &[0.000_5, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
 
 /// The collectors of one group, all labelled with its name as `group`.
 #[derive(Debug)]
@@ -28,87 +34,99 @@ pub(crate) struct GroupMetrics {
     pub(crate) replicas_differ: IntGauge,
 }
 
-struct MetricFactory<'a> {
-    registry: &'a Registry,
-    group: &'a str,
-}
-
-impl MetricFactory<'_> {
-    fn opts(&self, name: &str, help: &str) -> Opts {
-        Opts::new(format!("hub_raft_{name}"), help).const_label("group", self.group)
-    }
-
-    fn register<T: Collector + Clone + 'static>(&self, collector: T) -> prometheus::Result<T> {
-        self.registry.register(Box::new(collector.clone()))?;
-        Ok(collector)
-    }
-
-    fn gauge(&self, name: &str, help: &str) -> prometheus::Result<IntGauge> {
-        self.register(IntGauge::with_opts(self.opts(name, help))?)
-    }
-
-    fn counter(&self, name: &str, help: &str) -> prometheus::Result<IntCounter> {
-        self.register(IntCounter::with_opts(self.opts(name, help))?)
-    }
-
-    fn histogram(&self, name: &str, help: &str, buckets: Vec<f64>) -> prometheus::Result<Histogram> {
-        let opts = HistogramOpts::from(self.opts(name, help)).buckets(buckets);
-        self.register(Histogram::with_opts(opts)?)
-    }
-}
-
 impl GroupMetrics {
-    /// Creates and registers the collectors.
     pub(crate) fn register(registry: &Registry, group: &str) -> prometheus::Result<Self> {
-        let make = MetricFactory { registry, group };
-        let sizes = || vec![1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1_000.0];
-        let seconds =
-            || vec![0.000_5, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
+        let opts = |name: &str, help: &str| Opts::new(name, help).const_label("group", group);
+        let histogram_opts = |name: &str, help: &str, buckets: &[f64]| {
+            HistogramOpts::from(opts(name, help)).buckets(buckets.to_vec())
+        };
+
         Ok(Self {
-            leader_changes: make.counter("leader_changes_total", "Leader changes seen by this node")?,
-            failovers: make.counter(
-                "failovers_total",
-                "Elections that this node has won without a leadership transfer",
+            leader_changes: register_int_counter_with_registry!(
+                opts("hub_raft_leader_changes_total", "Leader changes seen by this node"),
+                registry
             )?,
-            waiting: make
-                .gauge("proposals_waiting", "Writes proposed by this node that still wait for a result")?,
-            entry_commands: make.histogram("entry_commands", "Commands per log entry", sizes())?,
-            apply_batch: make.histogram("apply_batch_entries", "Log entries applied per batch", sizes())?,
-            proposal_seconds: make.histogram(
-                "proposal_seconds",
-                "Time from proposing a write until its result, in seconds",
-                seconds(),
+            failovers: register_int_counter_with_registry!(
+                opts(
+                    "hub_raft_failovers_total",
+                    "Elections that this node has won without a leadership transfer"
+                ),
+                registry
             )?,
-            log_sync_seconds: make.histogram(
-                "log_sync_seconds",
-                "Duration of a log sync to disk, in seconds",
-                seconds(),
+            waiting: register_int_gauge_with_registry!(
+                opts(
+                    "hub_raft_proposals_waiting",
+                    "Writes proposed by this node that still wait for a result"
+                ),
+                registry
             )?,
-            skipped: make.counter(
-                "skipped_entries_total",
-                "Unknown commands skipped because they are marked as safe to skip",
+            entry_commands: register_histogram_with_registry!(
+                histogram_opts("hub_raft_entry_commands", "Commands per log entry", SIZE_BUCKETS),
+                registry
             )?,
-            unknown_outcomes: make
-                .counter("unknown_outcomes_total", "Writes proposed by this node whose outcome is unknown")?,
-            snapshots_installed: make
-                .counter("snapshots_installed_total", "Snapshots received and installed")?,
-            snapshots_sent: make.counter("snapshots_sent_total", "Snapshots sent to followers")?,
-            replica_checks: make.counter(
-                "replica_checks_total",
-                "Comparisons of this node's replica with another at the same index",
+            apply_batch: register_histogram_with_registry!(
+                histogram_opts("hub_raft_apply_batch_entries", "Log entries applied per batch", SIZE_BUCKETS),
+                registry
             )?,
-            replicas_differ: make.gauge(
-                "replicas_differ",
-                "1 while this node's replica differs from another, and no majority agrees with it",
+            proposal_seconds: register_histogram_with_registry!(
+                histogram_opts(
+                    "hub_raft_proposal_seconds",
+                    "Time from proposing a write until its result, in seconds",
+                    SECONDS_BUCKETS
+                ),
+                registry
+            )?,
+            log_sync_seconds: register_histogram_with_registry!(
+                histogram_opts(
+                    "hub_raft_log_sync_seconds",
+                    "Duration of a log sync to disk, in seconds",
+                    SECONDS_BUCKETS
+                ),
+                registry
+            )?,
+            skipped: register_int_counter_with_registry!(
+                opts(
+                    "hub_raft_skipped_entries_total",
+                    "Unknown commands skipped because they are marked as safe to skip"
+                ),
+                registry
+            )?,
+            unknown_outcomes: register_int_counter_with_registry!(
+                opts(
+                    "hub_raft_unknown_outcomes_total",
+                    "Writes proposed by this node whose outcome is unknown"
+                ),
+                registry
+            )?,
+            snapshots_installed: register_int_counter_with_registry!(
+                opts("hub_raft_snapshots_installed_total", "Snapshots received and installed"),
+                registry
+            )?,
+            snapshots_sent: register_int_counter_with_registry!(
+                opts("hub_raft_snapshots_sent_total", "Snapshots sent to followers"),
+                registry
+            )?,
+            replica_checks: register_int_counter_with_registry!(
+                opts(
+                    "hub_raft_replica_checks_total",
+                    "Comparisons of this node's replica with another at the same index"
+                ),
+                registry
+            )?,
+            replicas_differ: register_int_gauge_with_registry!(
+                opts(
+                    "hub_raft_replicas_differ",
+                    "1 while this node's replica differs from another, and no majority agrees with it"
+                ),
+                registry
             )?,
         })
     }
 }
 
-/// Metrics that are read from openraft and the log on each scrape.
+/// Metrics that are read from openraft on each scrape.
 pub(crate) struct LiveMetrics {
     raft: WatchReceiverOf<C, Metrics>,
-    log: LogHandle,
     term: IntGauge,
     is_leader: IntGauge,
     last_log_index: IntGauge,
@@ -116,26 +134,18 @@ pub(crate) struct LiveMetrics {
     applied_index: IntGauge,
     snapshot_index: IntGauge,
     purged_index: IntGauge,
-    syncs: IntGauge,
-    sync_micros: IntGauge,
-    sync_longest_micros: IntGauge,
     follower_lag: IntGaugeVec,
     /// Allows one scrape at a time.
     scrape_lock: Mutex<()>,
 }
 
 impl LiveMetrics {
-    pub(crate) fn new(
-        raft: WatchReceiverOf<C, Metrics>,
-        log: LogHandle,
-        group: &str,
-    ) -> prometheus::Result<Self> {
+    pub(crate) fn new(raft: WatchReceiverOf<C, Metrics>, group: &str) -> prometheus::Result<Self> {
         let gauge = |name: &str, help: &str| {
             IntGauge::with_opts(Opts::new(format!("hub_raft_{name}"), help).const_label("group", group))
         };
         Ok(Self {
             raft,
-            log,
             term: gauge("term", "Current Raft term")?,
             is_leader: gauge("is_leader", "1 if this node leads the group, 0 otherwise")?,
             last_log_index: gauge("last_log_index", "Index of the last entry in the log")?,
@@ -143,15 +153,6 @@ impl LiveMetrics {
             applied_index: gauge("applied_index", "Index of the last entry applied")?,
             snapshot_index: gauge("snapshot_index", "Index of the last entry in a durable checkpoint")?,
             purged_index: gauge("purged_index", "Index of the last entry deleted from the log")?,
-            syncs: gauge("log_syncs", "Log syncs to disk since the node started")?,
-            sync_micros: gauge(
-                "log_sync_microseconds",
-                "Time spent on log syncs since the node started, in microseconds",
-            )?,
-            sync_longest_micros: gauge(
-                "log_sync_longest_microseconds",
-                "Longest log sync since the last scrape, in microseconds",
-            )?,
             follower_lag: IntGaugeVec::new(
                 Opts::new(
                     "hub_raft_follower_lag_entries",
@@ -164,7 +165,7 @@ impl LiveMetrics {
         })
     }
 
-    fn gauges(&self) -> [&IntGauge; 10] {
+    fn gauges(&self) -> [&IntGauge; 7] {
         [
             &self.term,
             &self.is_leader,
@@ -173,36 +174,26 @@ impl LiveMetrics {
             &self.applied_index,
             &self.snapshot_index,
             &self.purged_index,
-            &self.syncs,
-            &self.sync_micros,
-            &self.sync_longest_micros,
         ]
     }
 
     fn refresh(&self) {
         let set = |gauge: &IntGauge, value: u64| gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
         let index = |id: &Option<LogId>| id.as_ref().map_or(0, LogId::index);
-        {
-            let metrics = self.raft.borrow_watched();
-            set(&self.term, metrics.current_term);
-            set(&self.is_leader, u64::from(metrics.state.is_leader()));
-            set(&self.last_log_index, metrics.last_log_index.unwrap_or(0));
-            set(&self.committed_index, index(&metrics.local_committed));
-            set(&self.applied_index, index(&metrics.last_applied));
-            set(&self.snapshot_index, index(&metrics.snapshot));
-            set(&self.purged_index, index(&metrics.purged));
-            self.follower_lag.reset();
-            let last = metrics.last_log_index.unwrap_or(0);
-            for (node, matched) in metrics.replication.iter().flatten() {
-                let lag = self.follower_lag.with_label_values(&[node.to_string()]);
-                set(&lag, last.saturating_sub(index(matched)));
-            }
-        }
-        if let Some((syncs, took, longest)) = self.log.with_stats(crate::log_store::SyncStats::take) {
-            let micros = |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-            set(&self.syncs, syncs);
-            set(&self.sync_micros, micros(took));
-            set(&self.sync_longest_micros, micros(longest));
+
+        let metrics = self.raft.borrow_watched();
+        set(&self.term, metrics.current_term);
+        set(&self.is_leader, u64::from(metrics.state.is_leader()));
+        set(&self.last_log_index, metrics.last_log_index.unwrap_or(0));
+        set(&self.committed_index, index(&metrics.local_committed));
+        set(&self.applied_index, index(&metrics.last_applied));
+        set(&self.snapshot_index, index(&metrics.snapshot));
+        set(&self.purged_index, index(&metrics.purged));
+        self.follower_lag.reset();
+        let last = metrics.last_log_index.unwrap_or(0);
+        for (node, matched) in metrics.replication.iter().flatten() {
+            let lag = self.follower_lag.with_label_values(&[node.to_string()]);
+            set(&lag, last.saturating_sub(index(matched)));
         }
     }
 }

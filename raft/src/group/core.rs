@@ -382,7 +382,7 @@ impl<M: StateMachine> Core<M> {
             }
         });
         self.log.with_stats(|stats| stats.attach_histogram(&self.metrics.log_sync_seconds));
-        let live = LiveMetrics::new(self.raft.metrics(), self.log.clone(), name);
+        let live = LiveMetrics::new(self.raft.metrics(), name);
         if let Err(error) = live.and_then(|live| registry.register(Box::new(live))) {
             tracing::error!(%error, group = %name, "cannot register the group's metrics");
         }

@@ -8,7 +8,6 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -78,36 +77,20 @@ struct SyncQueue {
 /// Statistics of one log's syncs.
 #[derive(Debug, Default)]
 pub(crate) struct SyncStats {
-    syncs: AtomicU64,
-    micros: AtomicU64,
-    max_micros: AtomicU64,
     histogram: OnceLock<Histogram>,
     pub(crate) stalls: StallDetector,
 }
 
 impl SyncStats {
     fn record(&self, took: Duration) {
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        self.syncs.fetch_add(1, Ordering::Relaxed);
-        self.micros.fetch_add(micros, Ordering::Relaxed);
-        self.max_micros.fetch_max(micros, Ordering::Relaxed);
         if let Some(shown) = self.histogram.get() {
             shown.observe(took.as_secs_f64());
         }
     }
 
-    /// Also records every future sync in this histogram.
+    /// Records every future sync in this histogram.
     pub(crate) fn attach_histogram(&self, histogram: &Histogram) {
         self.histogram.get_or_init(|| histogram.clone());
-    }
-
-    /// The number of syncs, their total duration, and the longest one since the last call.
-    pub(crate) fn take(&self) -> (u64, Duration, Duration) {
-        (
-            self.syncs.load(Ordering::Relaxed),
-            Duration::from_micros(self.micros.load(Ordering::Relaxed)),
-            Duration::from_micros(self.max_micros.swap(0, Ordering::Relaxed)),
-        )
     }
 }
 
@@ -226,7 +209,7 @@ impl SharedLog {
         self.stats.record(took);
         #[cfg(test)]
         let result = result.and_then(|()| {
-            let broken = self.broken.load(Ordering::Acquire);
+            let broken = self.broken.load(std::sync::atomic::Ordering::Acquire);
             if broken { Err(io::Error::other("the disk is broken")) } else { Ok(()) }
         });
         // The mark moves before the sync is reported, so that every acknowledged entry is below it.

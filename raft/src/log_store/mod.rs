@@ -18,7 +18,6 @@ mod store;
 mod tests;
 
 pub(crate) use age::LogAge;
-pub(crate) use flush::SyncStats;
 pub use open::{LogOptions, OpenError};
 pub use rebuild::{Rebuild, RecoveredLog};
 pub(crate) use store::{LogHandle, LogStore, PurgeableChunks};

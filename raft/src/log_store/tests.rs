@@ -15,7 +15,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
-use prometheus::Registry;
+use prometheus::{Histogram, HistogramOpts, Registry};
 use raft_log::chunked_wal::{ChunkId, Config};
 use tempfile::TempDir;
 
@@ -369,7 +369,8 @@ async fn a_log_that_ends_before_its_small_syncs_is_damaged_and_can_be_salvaged()
 async fn many_appends_share_a_sync_and_all_are_told() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, closed) = open(dir.path()).unwrap();
-    let handle = log.handle();
+    let histogram = Histogram::with_opts(HistogramOpts::new("syncs", "Syncs")).unwrap();
+    log.handle().with_stats(|stats| stats.attach_histogram(&histogram)).unwrap();
     let mut waits = Vec::new();
     for index in 0..2_000 {
         let (done, wait) = C::oneshot();
@@ -379,7 +380,7 @@ async fn many_appends_share_a_sync_and_all_are_told() {
     for wait in waits {
         wait.await.unwrap().unwrap();
     }
-    let (syncs, ..) = handle.with_stats(super::SyncStats::take).unwrap();
+    let syncs = histogram.get_sample_count();
     assert!(syncs < 2_000, "{syncs} syncs");
     close(log, closed).await;
     let (mut log, _closed) = open(dir.path()).unwrap();

@@ -9,7 +9,7 @@ use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::outlier::{Cooldown, CooldownCause};
 use hub_core::port::{BreakerPeers, BreakerView, CheckResult, LiveBreaker, PeerQueryError, PeerWindow};
 use hub_core::time::Timestamp;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::health;
 use super::transport::Transport;
@@ -59,7 +59,6 @@ fn window_from_reply(response: Result<pb::WindowReply, Status>) -> PeerWindow {
     match response {
         Ok(pb::WindowReply { window: Some(window) }) => PeerWindow::Reported(window_from_proto(&window)),
         Ok(pb::WindowReply { window: None }) => PeerWindow::Unused,
-        Err(status) if status.code() == Code::Unimplemented => PeerWindow::Unsupported,
         Err(_) => PeerWindow::Unreachable,
     }
 }
@@ -186,10 +185,6 @@ mod tests {
     #[test]
     fn a_missing_window_is_reported_with_its_reason() {
         assert_eq!(window_from_reply(Ok(pb::WindowReply { window: None })), PeerWindow::Unused);
-        assert_eq!(
-            window_from_reply(Err(Status::unimplemented("an older version"))),
-            PeerWindow::Unsupported
-        );
         for status in [Status::unavailable("starting"), Status::cancelled("gone"), Status::internal("broken")]
         {
             assert_eq!(window_from_reply(Err(status)), PeerWindow::Unreachable);

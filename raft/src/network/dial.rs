@@ -69,13 +69,10 @@ impl Dialer<'_> {
     /// If the keys differ, asks again for the trimmed form: the difference may be only in the characters
     /// around the key.
     async fn attempt(&self, address: &str, protocol: WireProtocol) -> Result<Stream, HandshakeError> {
-        let differing = match self.connect(address, protocol, KeyForm::Verbatim).await {
-            Err(error @ HandshakeError::Refused(Refusal::WrongKey)) => error,
-            outcome => return outcome,
-        };
-        match self.connect(address, protocol, KeyForm::Trimmed).await {
-            // An earlier version does not know this request.
-            Err(HandshakeError::Io(_) | HandshakeError::Timeout) => Err(differing),
+        match self.connect(address, protocol, KeyForm::Verbatim).await {
+            Err(HandshakeError::Refused(Refusal::WrongKey)) => {
+                self.connect(address, protocol, KeyForm::Trimmed).await
+            }
             outcome => outcome,
         }
     }

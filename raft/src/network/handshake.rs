@@ -29,8 +29,7 @@ const HELLO_SIZE: usize = 4 + 1 + 8 + 8 + 16 + 16 + 8 + NONCE_SIZE;
 const PROOF_SIZE: usize = 32;
 /// How an HTTP server begins its answer to a hello. A node begins with random bytes.
 const HTTP_PREFIX: &[u8] = b"HTTP/1.";
-/// Added to the role by a caller that did not recognise the verbatim form of the server's key. Earlier
-/// versions refuse it.
+/// Added to the role by a caller that did not recognise the verbatim form of the server's key.
 const TRIMMED_KEY_FLAG: u8 = 0x80;
 
 /// What the caller wants.
@@ -139,9 +138,7 @@ pub enum HandshakeError {
     #[error("{0}")]
     Tls(String),
     /// The other side ended the connection when this one started TLS.
-    #[error(
-        "the other side does not support TLS (raft.tls.mode = off, or an earlier version), or it is stopping"
-    )]
+    #[error("the other side does not support TLS (raft.tls.mode = off), or it is stopping")]
     NoTls,
     /// The caller ended the connection instead of proving the key, as it does when it does not know this
     /// node's key.

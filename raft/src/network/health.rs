@@ -8,7 +8,7 @@ use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::port::{CheckResult, HealthPeers, HealthResponder, HeartbeatError, PeerQueryError};
 use hub_core::registry::Health;
 use hub_core::time::Timestamp;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::transport::Transport;
 use crate::proto as pb;
@@ -103,7 +103,6 @@ pub(super) fn checks_from_reply(
 ) -> Result<BTreeMap<InstanceId, CheckResult>, PeerQueryError> {
     match response {
         Ok(reply) => Ok(reply.checks.iter().filter_map(check_from_proto).collect()),
-        Err(status) if status.code() == Code::Unimplemented => Err(PeerQueryError::Unsupported),
         Err(_) => Err(PeerQueryError::Unreachable),
     }
 }
@@ -179,10 +178,6 @@ mod tests {
 
     #[test]
     fn a_node_that_reports_no_checks_is_not_taken_for_one_without_checks() {
-        assert_eq!(
-            checks_from_reply(Err(Status::unimplemented("an older version"))),
-            Err(PeerQueryError::Unsupported)
-        );
         assert_eq!(checks_from_reply(Err(Status::unavailable("starting"))), Err(PeerQueryError::Unreachable));
     }
 }

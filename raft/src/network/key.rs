@@ -10,8 +10,7 @@ pub(super) struct Secret(hmac::Key);
 /// two: a node proves its own and accepts both.
 ///
 /// Each key may have two forms: the text as written, perhaps with blanks or quotes around it, and the clean
-/// key. A node proves the verbatim form, which earlier versions know, unless its caller asks for the trimmed
-/// one.
+/// key. A node proves the verbatim form, unless its caller asks for the trimmed one.
 #[derive(Clone)]
 pub struct ClusterKey {
     own: Secret,

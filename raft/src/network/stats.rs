@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use hub_core::id::NodeId;
 use hub_core::port::{NodeStats, PeerQueryError};
 use hub_core::stats::{NodeReport, Query};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::transport::{Transport, TransportInner};
 use crate::proto as pb;
@@ -46,7 +46,6 @@ impl NodeStats for StatsRpc {
     ) -> Result<NodeReport, PeerQueryError> {
         match tokio::time::timeout(timeout, self.fetch(node, query)).await {
             Ok(Ok(report)) => Ok(report),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(PeerQueryError::Unsupported),
             Ok(Err(_)) | Err(_) => Err(PeerQueryError::Unreachable),
         }
     }

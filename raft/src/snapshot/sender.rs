@@ -166,9 +166,7 @@ impl SnapshotSender {
             loop {
                 match HubClient::new(self.channel()).put_snapshot_chunk(chunk.clone()).await {
                     Ok(reply) => return Ok(reply.vote),
-                    Err(status) if matches!(status.code(), Code::Aborted | Code::Unimplemented) => {
-                        return Err(status.into());
-                    }
+                    Err(status) if status.code() == Code::Aborted => return Err(status.into()),
                     Err(status) => tracing::debug!(%status, "repeating a chunk of a snapshot"),
                 }
                 tokio::time::sleep(CHUNK_BACKOFF).await;
