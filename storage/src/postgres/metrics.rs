@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
+    Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, Registry,
+    register_histogram_vec_with_registry, register_int_counter_vec_with_registry,
+    register_int_gauge_with_registry,
 };
 
 use super::error::PgError;
@@ -30,31 +32,26 @@ impl Metrics {
     /// # Errors
     /// The collectors are already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
-        let metrics = Self {
-            seconds: HistogramVec::new(
-                HistogramOpts::new(
-                    "hub_postgres_use_seconds",
-                    "Time that a PostgreSQL statement or transaction used a connection, in seconds, by use",
-                )
-                .buckets(vec![0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0]),
+        Ok(Self {
+            seconds: register_histogram_vec_with_registry!(
+                "hub_postgres_use_seconds",
+                "Time that a PostgreSQL statement or transaction used a connection, in seconds, by use",
                 &["use"],
+                vec![0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0],
+                registry
             )?,
-            failures: IntCounterVec::new(
-                Opts::new(
-                    "hub_postgres_failures_total",
-                    "Failed PostgreSQL connections, and statements or transactions without an answer, by use",
-                ),
+            failures: register_int_counter_vec_with_registry!(
+                "hub_postgres_failures_total",
+                "Failed PostgreSQL connections, and statements or transactions without an answer, by use",
                 &["use"],
+                registry
             )?,
-            vacuum_lag: IntGauge::new(
+            vacuum_lag: register_int_gauge_with_registry!(
                 "hub_postgres_vacuum_lag_transactions",
                 "Transactions begun since the oldest one that keeps PostgreSQL from removing deleted rows",
+                registry
             )?,
-        };
-        registry.register(Box::new(metrics.seconds.clone()))?;
-        registry.register(Box::new(metrics.failures.clone()))?;
-        registry.register(Box::new(metrics.vacuum_lag.clone()))?;
-        Ok(metrics)
+        })
     }
 
     /// The collectors for connections with this use.

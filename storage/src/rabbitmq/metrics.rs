@@ -4,13 +4,14 @@ use std::collections::HashSet;
 
 use hub_core::id::ServiceName;
 use parking_lot::Mutex;
-use prometheus::core::Collector;
-use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
+use prometheus::{
+    IntCounter, IntGauge, IntGaugeVec, Registry, register_int_counter_with_registry,
+    register_int_gauge_vec_with_registry, register_int_gauge_with_registry,
+};
 
 /// Maximum number of targets with their own label; the others are omitted.
 const MAX_LABELLED_TARGETS: usize = 100;
 
-/// The collectors.
 #[derive(Debug)]
 pub(super) struct Metrics {
     pub(super) connected: IntGauge,
@@ -37,80 +38,116 @@ pub(super) struct Metrics {
     labelled: Mutex<HashSet<ServiceName>>,
 }
 
-struct Registrar<'a>(&'a Registry);
-
-impl Registrar<'_> {
-    fn register<T: Collector + Clone + 'static>(&self, collector: T) -> prometheus::Result<T> {
-        self.0.register(Box::new(collector.clone()))?;
-        Ok(collector)
-    }
-
-    fn gauge(&self, name: &str, help: &str) -> prometheus::Result<IntGauge> {
-        self.register(IntGauge::with_opts(opts(name, help))?)
-    }
-
-    fn counter(&self, name: &str, help: &str) -> prometheus::Result<IntCounter> {
-        self.register(IntCounter::with_opts(opts(name, help))?)
-    }
-
-    fn by_target(&self, name: &str, help: &str) -> prometheus::Result<IntGaugeVec> {
-        self.register(IntGaugeVec::new(opts(name, help), &["target"])?)
-    }
-}
-
-fn opts(name: &str, help: &str) -> Opts {
-    Opts::new(format!("hub_rabbitmq_{name}"), help)
-}
-
 impl Metrics {
-    /// Creates and registers the collectors.
     pub(super) fn register(registry: &Registry) -> prometheus::Result<Self> {
-        let registrar = Registrar(registry);
         Ok(Self {
-            connected: registrar
-                .gauge("connected", "1 if this node is connected to RabbitMQ, 0 otherwise")?,
-            blocked: registrar.gauge(
-                "blocked",
+            connected: register_int_gauge_with_registry!(
+                "hub_rabbitmq_connected",
+                "1 if this node is connected to RabbitMQ, 0 otherwise",
+                registry
+            )?,
+            blocked: register_int_gauge_with_registry!(
+                "hub_rabbitmq_blocked",
                 "1 if RabbitMQ accepts nothing because it is short of memory or disk, 0 otherwise",
+                registry
             )?,
-            sessions: registrar.counter("connections_total", "Connections made to RabbitMQ")?,
-            published: registrar.counter("published_total", "Messages published to RabbitMQ")?,
-            confirmed: registrar.counter("confirmed_total", "Messages confirmed by RabbitMQ")?,
-            unconfirmed: registrar.gauge(
-                "unconfirmed",
+            sessions: register_int_counter_with_registry!(
+                "hub_rabbitmq_connections_total",
+                "Connections made to RabbitMQ",
+                registry
+            )?,
+            published: register_int_counter_with_registry!(
+                "hub_rabbitmq_published_total",
+                "Messages published to RabbitMQ",
+                registry
+            )?,
+            confirmed: register_int_counter_with_registry!(
+                "hub_rabbitmq_confirmed_total",
+                "Messages confirmed by RabbitMQ",
+                registry
+            )?,
+            unconfirmed: register_int_gauge_with_registry!(
+                "hub_rabbitmq_unconfirmed",
                 "Messages not yet confirmed by RabbitMQ; each can carry the ids of up to 50 hub messages",
+                registry
             )?,
-            refused: registrar
-                .counter("refused_total", "Messages that RabbitMQ refused because their queue was full")?,
-            returned: registrar
-                .counter("returned_total", "Messages that RabbitMQ returned because their queue was gone")?,
-            republished: registrar
-                .counter("republished_total", "Messages published again because RabbitMQ had lost them")?,
-            dead_letters: registrar
-                .counter("dead_letter_copies_total", "Dead letters copied to a dead-letter queue")?,
-            dead_letters_dropped: registrar.counter(
-                "dead_letter_copies_dropped_total",
+            refused: register_int_counter_with_registry!(
+                "hub_rabbitmq_refused_total",
+                "Messages that RabbitMQ refused because their queue was full",
+                registry
+            )?,
+            returned: register_int_counter_with_registry!(
+                "hub_rabbitmq_returned_total",
+                "Messages that RabbitMQ returned because their queue was gone",
+                registry
+            )?,
+            republished: register_int_counter_with_registry!(
+                "hub_rabbitmq_republished_total",
+                "Messages published again because RabbitMQ had lost them",
+                registry
+            )?,
+            dead_letters: register_int_counter_with_registry!(
+                "hub_rabbitmq_dead_letter_copies_total",
+                "Dead letters copied to a dead-letter queue",
+                registry
+            )?,
+            dead_letters_dropped: register_int_counter_with_registry!(
+                "hub_rabbitmq_dead_letter_copies_dropped_total",
                 "Dead letters that could not be copied to a dead-letter queue",
+                registry
             )?,
-            consumed: registrar.counter("consumed_total", "Messages received from RabbitMQ")?,
-            acknowledged: registrar.counter("acknowledged_total", "Messages acknowledged to RabbitMQ")?,
-            fallback_claims: registrar.counter(
-                "fallback_claims_total",
+            consumed: register_int_counter_with_registry!(
+                "hub_rabbitmq_consumed_total",
+                "Messages received from RabbitMQ",
+                registry
+            )?,
+            acknowledged: register_int_counter_with_registry!(
+                "hub_rabbitmq_acknowledged_total",
+                "Messages acknowledged to RabbitMQ",
+                registry
+            )?,
+            fallback_claims: register_int_counter_with_registry!(
+                "hub_rabbitmq_fallback_claims_total",
                 "Messages claimed from PostgreSQL because RabbitMQ had not brought them",
+                registry
             )?,
-            stale: registrar.counter("stale_total", "Messages received that no longer need delivery")?,
-            parked: registrar.counter(
-                "parked_total",
+            stale: register_int_counter_with_registry!(
+                "hub_rabbitmq_stale_total",
+                "Messages received that no longer need delivery",
+                registry
+            )?,
+            parked: register_int_counter_with_registry!(
+                "hub_rabbitmq_parked_total",
                 "Messages received and returned to the store because their service is paused or busy",
+                registry
             )?,
-            consumers: registrar.gauge("consumers", "Queues that this node consumes")?,
-            waiting: registrar.gauge("waiting", "Messages received that wait for a free delivery slot")?,
-            held: registrar.gauge("held", "Messages received that this node is delivering")?,
-            depth: registrar.by_target(
-                "queue_messages",
+            consumers: register_int_gauge_with_registry!(
+                "hub_rabbitmq_consumers",
+                "Queues that this node consumes",
+                registry
+            )?,
+            waiting: register_int_gauge_with_registry!(
+                "hub_rabbitmq_waiting",
+                "Messages received that wait for a free delivery slot",
+                registry
+            )?,
+            held: register_int_gauge_with_registry!(
+                "hub_rabbitmq_held",
+                "Messages received that this node is delivering",
+                registry
+            )?,
+            depth: register_int_gauge_vec_with_registry!(
+                "hub_rabbitmq_queue_messages",
                 "Messages ready in the queue, by target; each can carry the ids of up to 50 hub messages",
+                &["target"],
+                registry
             )?,
-            queue_consumers: registrar.by_target("queue_consumers", "Consumers of the queue, by target")?,
+            queue_consumers: register_int_gauge_vec_with_registry!(
+                "hub_rabbitmq_queue_consumers",
+                "Consumers of the queue, by target",
+                &["target"],
+                registry
+            )?,
             labelled: Mutex::default(),
         })
     }
