@@ -1,8 +1,7 @@
-//! Shares a database with the versions up to 0.5, which do not use the table `message_hub_migrations`.
+//! Adopts a database of the versions up to 0.5, which do not use the table `message_hub_migrations`.
 //!
-//! They record the first nine migrations in the table of sqlx, and refuse a database with any other row in
-//! it. They apply the next seven without a record, so only the catalogue shows those. A new migration needs
-//! nothing here.
+//! They record the first nine migrations in the table of sqlx. They apply the next seven without a record, so
+//! only the catalogue shows those. A new migration needs nothing here.
 
 use sha2::{Digest as _, Sha384};
 use sqlx::{Executor as _, PgConnection};
@@ -51,8 +50,9 @@ pub(super) async fn was_applied(
     probe.fetch_one(connection).await.map_err(setup_error)
 }
 
-/// Records a migration that was just applied where the versions up to 0.5 look for it, if they do.
-pub(super) async fn record_for_old_versions(
+/// Records one of the first migrations in the table of sqlx, too. Version 0.6 recognises a database only by
+/// that table, and must be able to use one that this version has created. Remove this in 0.8.
+pub(super) async fn record_for_v0_6(
     connection: &mut PgConnection,
     migration: &Migration,
 ) -> sqlx::Result<()> {
@@ -67,8 +67,8 @@ pub(super) async fn record_for_old_versions(
     insert.execute(connection).await.map(drop)
 }
 
-/// Whether any version of the hub has begun to create its tables here.
-pub(in crate::postgres) async fn is_hub_database(connection: &mut PgConnection) -> Result<bool, SetupError> {
+/// Whether the table of sqlx has migrations of the hub.
+pub(super) async fn has_sqlx_records(connection: &mut PgConnection) -> Result<bool, SetupError> {
     Ok(!sqlx_versions(connection).await?.is_empty())
 }
 

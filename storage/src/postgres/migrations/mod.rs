@@ -3,8 +3,7 @@
 mod adoption;
 mod runner;
 
-pub(super) use adoption::is_hub_database;
-pub(super) use runner::{apply_pending, count_pending};
+pub(super) use runner::{apply_pending, count_pending, is_hub_database};
 
 use crate::migration::{Migration, migration};
 

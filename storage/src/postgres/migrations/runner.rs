@@ -17,6 +17,8 @@ const CREATE_TABLE: &str = include_str!("create_table.sql");
 /// A query, because a lookup by name alone could still see the tables as they were before the advisory lock.
 const HAS_TABLE: &str =
     "SELECT EXISTS (SELECT FROM pg_class WHERE oid = to_regclass('message_hub_migrations'))";
+/// The first migration creates this function. It tells the hub's tables from others of the same names.
+const HAS_FIRST_FUNCTION: &str = "SELECT EXISTS (SELECT FROM pg_proc WHERE oid = to_regproc('hub_id_at'))";
 const SELECT_RECORDS: &str =
     "SELECT number, name, min_version FROM message_hub_migrations ORDER BY number DESC";
 const INSERT_RECORD: &str =
@@ -68,6 +70,17 @@ pub(in crate::postgres) async fn apply_pending(connection: &mut PgConnection) ->
     Ok(applied)
 }
 
+/// Whether any version of the hub has begun to create its tables here.
+pub(in crate::postgres) async fn is_hub_database(connection: &mut PgConnection) -> Result<bool, SetupError> {
+    if adoption::has_sqlx_records(connection).await? {
+        return Ok(true);
+    }
+
+    let has_function: bool =
+        sqlx::query_scalar(HAS_FIRST_FUNCTION).fetch_one(&mut *connection).await.map_err(setup_error)?;
+    Ok(has_function && read_records(connection).await?.is_some_and(|numbers| !numbers.is_empty()))
+}
+
 fn add_hint(error: SetupError) -> SetupError {
     match error {
         SetupError::Denied(reason) => {
@@ -82,7 +95,7 @@ async fn find_unrecorded(connection: &mut PgConnection) -> Result<Unrecorded, Se
 
     // In this order: a node that migrates meanwhile commits its tables together with their record.
     let taken = taken_names(connection).await?;
-    if !adoption::is_hub_database(connection).await? {
+    if !is_hub_database(connection).await? {
         if !taken.is_empty() {
             return Err(SetupError::ForeignTables(taken));
         }
@@ -179,7 +192,7 @@ async fn try_apply(transaction: &mut PgConnection, migration: &Migration) -> Res
             }
             executed => executed.map_err(setup_error)?,
         };
-        adoption::record_for_old_versions(transaction, migration).await.map_err(setup_error)?;
+        adoption::record_for_v0_6(transaction, migration).await.map_err(setup_error)?;
     }
 
     if recorded.is_none() {

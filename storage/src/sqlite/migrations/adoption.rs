@@ -1,7 +1,9 @@
-//! Shares a database with the versions up to 0.5, which do not use the table `message_hub_migrations`.
+//! The file's header, and the adoption of a database of the versions up to 0.5, which do not use the table
+//! `message_hub_migrations`.
 //!
-//! They count the first seven migrations in `user_version`, and refuse a database with a higher one. They
-//! apply the next five without a record, so only the schema shows those. A new migration needs nothing here.
+//! All versions count the first seven migrations in `user_version`, and refuse a database with a higher one.
+//! Those up to 0.5 apply the next five without a record, so only the schema shows those. A new migration
+//! needs nothing here.
 
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
@@ -32,8 +34,8 @@ pub(super) async fn was_applied(
     Ok(pragma(connection, probe).await? > 0)
 }
 
-/// Records a migration that was just applied where the versions up to 0.5 look for it, if they do.
-pub(super) async fn record_for_old_versions(
+/// Counts one of the first migrations in the header, by which every version recognises the file.
+pub(super) async fn record_in_header(
     connection: &mut SqliteConnection,
     migration: &Migration,
 ) -> sqlx::Result<()> {

@@ -101,7 +101,7 @@ async fn read_records(connection: &mut SqliteConnection) -> Result<Vec<i64>, DbE
 async fn apply(transaction: &mut SqliteConnection, migration: &Migration) -> Result<(), DbError> {
     if !adoption::was_applied(transaction, migration).await? {
         sqlx::raw_sql(migration.sql).execute(&mut *transaction).await.map_err(DbError::sql(DURING))?;
-        adoption::record_for_old_versions(transaction, migration).await.map_err(DbError::sql(DURING))?;
+        adoption::record_in_header(transaction, migration).await.map_err(DbError::sql(DURING))?;
     }
 
     sqlx::raw_sql(CREATE_TABLE).execute(&mut *transaction).await.map_err(DbError::sql(DURING))?;

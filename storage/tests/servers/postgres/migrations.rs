@@ -98,7 +98,7 @@ async fn the_database_of_each_release_is_upgraded_to_the_schema_of_a_new_one() {
     }
 }
 
-/// It also would refuse other rows in `_sqlx_migrations`, and put its own functions and views back.
+/// That includes the rows of `_sqlx_migrations`, by which 0.6 recognises a database.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_database_has_the_whole_schema_of_the_last_release() {
     let released = describe(&released_database(LAST_RELEASE).await).await;
@@ -107,6 +107,15 @@ async fn a_new_database_has_the_whole_schema_of_the_last_release() {
 
     new.retain(|part| released.contains(part) || part.starts_with("sqlx "));
     assert_same(&new, &released, LAST_RELEASE);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_is_recognised_without_the_table_of_sqlx() {
+    let db = TestDatabase::migrated().await;
+    db.sql("DROP TABLE _sqlx_migrations").await;
+
+    assert_eq!(probe(db.secret(), deadline()).await.unwrap().pending_migrations, 0);
+    assert_eq!(migrate(&db).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
