@@ -14,7 +14,7 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::job::HistoryRange;
 use hub_core::port::{AppliedMark, SnapshotReader};
 use hub_core::time::Timestamp;
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqliteConnection};
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqlSafeStr, SqliteConnection};
 
 use super::bulk::{BulkStatement, bind_id};
 use super::error::DbError;
@@ -53,6 +53,42 @@ static SELECT_REFERENCED: LazyLock<BulkStatement> = LazyLock::new(|| {
         "INSERT OR IGNORE INTO needed SELECT m.seq FROM live.messages m WHERE m.id",
     )
 });
+
+/// Which rows of a table go into a backup without history.
+#[derive(Clone, Copy)]
+pub(super) enum KeptRows {
+    All,
+    /// Those whose `seq` is that of a needed message.
+    BySeq,
+    /// Those whose `id` is that of a needed message.
+    ById,
+}
+
+/// Every table of the schema. A test fails until a new one is listed here.
+pub(super) const TABLES: &[(&str, KeptRows)] = &[
+    ("archive", KeptRows::All),
+    ("attempts", KeptRows::ById),
+    ("audit", KeptRows::All),
+    ("backlog", KeptRows::All),
+    ("compressed_contents", KeptRows::BySeq),
+    ("deliveries", KeptRows::All),
+    ("erasures", KeptRows::ById),
+    ("held", KeptRows::All),
+    ("idempotency", KeptRows::All),
+    ("idempotency_buckets", KeptRows::All),
+    ("idempotency_generations", KeptRows::All),
+    ("idempotency_log", KeptRows::All),
+    ("key_locks", KeptRows::All),
+    ("machine", KeptRows::All),
+    ("message_flows", KeptRows::BySeq),
+    ("message_hub_migrations", KeptRows::All),
+    ("messages", KeptRows::BySeq),
+    ("pending_compaction", KeptRows::All),
+    ("release_places", KeptRows::ById),
+    ("replica_hash", KeptRows::All),
+    ("retention", KeptRows::All),
+    ("tombstones", KeptRows::All),
+];
 
 static NEXT_COPY_ID: AtomicU64 = AtomicU64::new(0);
 
@@ -165,13 +201,16 @@ async fn copy_needed(source: &Path, target: &Path, needed: NeededHistory) -> Res
     let mut connection = options.connect().await.map_err(DbError::sql(DURING))?;
     let _interrupt = database::interrupt_on_drop(&mut connection).await?;
 
-    select_needed(&mut connection, source, &needed).await?;
-
-    let script = copy_script(&mut connection).await?;
-    sqlx::raw_sql(AssertSqlSafe(script)).execute(&mut connection).await.map_err(DbError::sql(DURING))?;
+    attach_live(&mut connection, source).await?;
+    // All reads see the same state of `live`.
+    let mut transaction = connection.begin().await.map_err(DbError::sql(DURING))?;
+    select_needed(&mut transaction, &needed).await?;
+    copy_schema(&mut transaction).await?;
+    copy_rows(&mut transaction).await?;
+    transaction.commit().await.map_err(DbError::sql(DURING))?;
+    detach_live(&mut connection).await?;
 
     // The restored hub must know where its history begins.
-    sqlx::query("DETACH live").execute(&mut connection).await.map_err(DbError::sql(DURING))?;
     mark_trimmed(&mut connection, needed.since).await?;
     connection.close().await.map_err(DbError::sql(DURING))
 }
@@ -184,14 +223,18 @@ pub(super) async fn mark_omitted_history(path: &Path, needed: &NeededHistory) ->
         .connect()
         .await
         .map_err(DbError::sql(DURING))?;
-    select_needed(&mut connection, path, needed).await?;
 
+    attach_live(&mut connection, path).await?;
+    let mut transaction = connection.begin().await.map_err(DbError::sql(DURING))?;
+    select_needed(&mut transaction, needed).await?;
     let lacks_history = sqlx::query_scalar(
         "SELECT count(*) = (SELECT count(*) FROM needed) AND count(*) < (SELECT total(accepted_total) FROM live.backlog) \
          FROM live.messages",
     );
-    let lacks_history: bool = lacks_history.fetch_one(&mut connection).await.map_err(DbError::sql(DURING))?;
-    sqlx::query("COMMIT; DETACH live").execute(&mut connection).await.map_err(DbError::sql(DURING))?;
+    let lacks_history: bool =
+        lacks_history.fetch_one(&mut *transaction).await.map_err(DbError::sql(DURING))?;
+    transaction.commit().await.map_err(DbError::sql(DURING))?;
+    detach_live(&mut connection).await?;
 
     if lacks_history {
         mark_trimmed(&mut connection, needed.since).await?;
@@ -204,17 +247,19 @@ async fn mark_trimmed(connection: &mut SqliteConnection, until: Timestamp) -> Re
     retention::write(connection, Retention { trimmed_until: old.trimmed_until.max(until), ..old }).await
 }
 
-/// Attaches `source` as `live`, begins a transaction, and fills the temporary table `needed`.
-async fn select_needed(
-    connection: &mut SqliteConnection,
-    source: &Path,
-    needed: &NeededHistory,
-) -> Result<(), DbError> {
-    sqlx::query("ATTACH ? AS live; BEGIN; CREATE TEMP TABLE needed (seq INTEGER PRIMARY KEY)")
-        .bind(utf8(source)?)
-        .execute(&mut *connection)
-        .await
-        .map_err(DbError::sql(DURING))?;
+/// Makes `source` the schema `live`.
+async fn attach_live(connection: &mut SqliteConnection, source: &Path) -> Result<(), DbError> {
+    let attach = sqlx::query("ATTACH ? AS live").bind(utf8(source)?);
+    attach.execute(connection).await.map(drop).map_err(DbError::sql(DURING))
+}
+
+async fn detach_live(connection: &mut SqliteConnection) -> Result<(), DbError> {
+    execute(connection, "DETACH live").await
+}
+
+/// Creates the temporary table `needed`, with the `seq` of each message of `live` that the backup keeps.
+async fn select_needed(connection: &mut SqliteConnection, needed: &NeededHistory) -> Result<(), DbError> {
+    execute(connection, "CREATE TEMP TABLE needed (seq INTEGER PRIMARY KEY)").await?;
     sqlx::query(SELECT_NEEDED)
         .bind(needed.since.as_millis())
         .execute(&mut *connection)
@@ -235,33 +280,57 @@ async fn select_needed(
     Ok(())
 }
 
-/// The statements that copy the schema of `live` and its rows, without the messages that are not `needed`,
-/// and commit.
-async fn copy_script(connection: &mut SqliteConnection) -> Result<String, DbError> {
-    let schema = sqlx::query_as(
-        "SELECT type, name, sql FROM live.sqlite_schema WHERE name NOT LIKE 'sqlite%' ORDER BY type DESC",
+/// Creates the tables and indexes of `live`, and copies its header.
+async fn copy_schema(connection: &mut SqliteConnection) -> Result<(), DbError> {
+    // In this order, tables come before indexes.
+    let select = sqlx::query_scalar(
+        "SELECT sql FROM live.sqlite_schema WHERE name NOT LIKE 'sqlite%' ORDER BY type DESC",
     );
-    let schema: Vec<(String, String, String)> =
-        schema.fetch_all(&mut *connection).await.map_err(DbError::sql(DURING))?;
-    let mut statements: Vec<String> = schema.iter().map(|(_, _, sql)| sql.clone()).collect();
-
-    for (_, table, _) in schema.iter().filter(|(kind, ..)| kind == "table") {
-        let filter = match table.as_str() {
-            "messages" | "compressed_contents" | "message_flows" => "WHERE seq IN needed",
-            "attempts" | "release_places" | "erasures" => {
-                "WHERE id IN (SELECT m.id FROM live.messages m NOT INDEXED WHERE m.seq IN needed)"
-            }
-            _ => "",
-        };
-        statements.push(format!("INSERT INTO main.{table} SELECT * FROM live.{table} {filter}"));
+    let definitions: Vec<String> = select.fetch_all(&mut *connection).await.map_err(DbError::sql(DURING))?;
+    for definition in definitions {
+        execute(connection, AssertSqlSafe(definition)).await?;
     }
 
     let application = database::pragma(connection, "PRAGMA live.application_id").await?;
     let version = database::pragma(connection, "PRAGMA live.user_version").await?;
-    statements.push(format!(
-        "PRAGMA main.application_id = {application}; PRAGMA main.user_version = {version}; COMMIT"
-    ));
-    Ok(statements.join(";\n"))
+    let header = format!("PRAGMA main.application_id = {application}; PRAGMA main.user_version = {version}");
+    execute(connection, AssertSqlSafe(header)).await
+}
+
+/// Copies the rows of `live`, without those of messages that are not `needed`.
+async fn copy_rows(connection: &mut SqliteConnection) -> Result<(), DbError> {
+    let select = sqlx::query_scalar(
+        "SELECT name FROM live.sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite%'",
+    );
+    let tables: Vec<String> = select.fetch_all(&mut *connection).await.map_err(DbError::sql(DURING))?;
+
+    for table in tables {
+        let filter = match kept_rows(&table) {
+            KeptRows::All => "",
+            KeptRows::BySeq => "WHERE seq IN needed",
+            KeptRows::ById => {
+                "WHERE id IN (SELECT m.id FROM live.messages m NOT INDEXED WHERE m.seq IN needed)"
+            }
+        };
+        let insert = format!("INSERT INTO main.{table} SELECT * FROM live.{table} {filter}");
+        execute(connection, AssertSqlSafe(insert)).await?;
+    }
+    Ok(())
+}
+
+fn kept_rows(table: &str) -> KeptRows {
+    match TABLES.iter().find(|(name, _)| *name == table) {
+        Some((_, kept)) => *kept,
+        // During a rolling upgrade, a newer version may have added it.
+        None => {
+            tracing::warn!(table, "the backup holds all rows of a table that this version does not know");
+            KeptRows::All
+        }
+    }
+}
+
+async fn execute(connection: &mut SqliteConnection, sql: impl SqlSafeStr) -> Result<(), DbError> {
+    sqlx::query(sql).execute(connection).await.map(drop).map_err(DbError::sql(DURING))
 }
 
 fn utf8(path: &Path) -> Result<&str, DbError> {

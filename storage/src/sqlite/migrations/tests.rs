@@ -6,6 +6,7 @@ use sqlx::AssertSqlSafe;
 
 use super::*;
 use crate::migration::tests::{assert_allows_the_last_release, assert_checksums, assert_lists_every_file};
+use crate::sqlite::backup;
 
 /// The folders in `tests/golden`, each with the `user_version` of its schema. Each release adds its schema
 /// there.
@@ -58,6 +59,20 @@ async fn describe(connection: &mut SqliteConnection) -> BTreeSet<String> {
 #[test]
 fn every_file_is_listed_in_order() {
     assert_lists_every_file("sqlite", all());
+}
+
+#[tokio::test]
+async fn every_table_has_a_rule_for_a_backup_without_history() {
+    let mut connection = new_database().await;
+    apply_those_of_the_log(&mut connection).await;
+
+    let select = sqlx::query_scalar(
+        "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite%' ORDER BY name",
+    );
+    let tables: Vec<String> = select.fetch_all(&mut connection).await.unwrap();
+
+    let listed: Vec<&str> = backup::TABLES.iter().map(|(name, _)| *name).collect();
+    assert_eq!(tables, listed, "say in `backup::TABLES` which rows of each table a backup keeps");
 }
 
 #[test]
