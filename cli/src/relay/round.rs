@@ -7,7 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::id::ServiceName;
-use hub_storage::outgoing::{self, BlockedRow, Database, ReadLimit, Row, RowChanges, RowId, Summary, Table};
+use hub_storage::outgoing::{
+    self, BlockedRow, Candidates, Database, ReadLimit, ReadPhase, Row, RowChanges, RowId, Summary, Table,
+    WritePhase,
+};
 use message_hub_client::{Client, source};
 use tokio::time::timeout;
 
@@ -134,8 +137,11 @@ impl Relay {
         sender: &Sender,
     ) -> Result<RoundOutcome, RoundError> {
         let mut changes = RowChanges::default();
-        let mut batches = timeout(DATABASE_TIMEOUT, self.read(open, &mut changes)).await??;
-        let table = &mut open.table;
+        let charset = open.table.charset();
+        let Some((writes, mut batches)) = timeout(DATABASE_TIMEOUT, self.read(open, &mut changes)).await??
+        else {
+            return Ok(RoundOutcome::default());
+        };
         let sent_earlier = changes.accepted.len();
 
         // What the hub has responded counts even if a later request fails.
@@ -147,7 +153,7 @@ impl Relay {
                 ignored += 1;
             }
             self.monitor.record_expired(batch.expired_rows());
-            batch.finish(table.charset(), &mut changes);
+            batch.finish(charset, &mut changes);
         }
         self.monitor.record_sent(changes.accepted.len() - sent_earlier - ignored);
         // Undeleted rows come first in the table, so they are among the accepted ones again unless they are
@@ -156,7 +162,7 @@ impl Relay {
             self.undeleted = changes.accepted.iter().cloned().collect();
         }
 
-        let deleted = timeout(DATABASE_TIMEOUT, table.end_round(&mut changes)).await??;
+        let deleted = timeout(DATABASE_TIMEOUT, writes.commit(&mut changes)).await??;
         self.undeleted.retain(|row| !deleted.contains(&row.id));
         self.monitor.record_changes(&changes);
         sent?;
@@ -169,28 +175,27 @@ impl Relay {
         })
     }
 
-    /// Returns no batch if another relay has the lock. No key is in two batches.
-    async fn read(
+    /// Returns `None` if another relay has the lock. No key is in two batches.
+    async fn read<'a>(
         &self,
-        open: &mut OpenTable,
+        open: &'a mut OpenTable,
         changes: &mut RowChanges,
-    ) -> Result<Vec<Batch>, outgoing::Error> {
+    ) -> Result<Option<(WritePhase<'a>, [Batch; 3])>, outgoing::Error> {
         let OpenTable { table, summary, .. } = open;
-        let mut batches = Vec::new();
-        if let Some(pending) = table.begin_round(READ_LIMIT).await? {
-            let rows = [table.due(READ_LIMIT).await?, table.unblocked(READ_LIMIT).await?, pending];
-            let source = RowSource {
-                sender: self.default_sender(),
-                charset: table.charset(),
-                has_step_records: summary.has_step_records,
-            };
-            let [due, unblocked, pending] = rows.map(|rows| self.parse_unsent(rows, source, changes));
-            let pending = block_behind_waiting_rows(pending, table, changes).await?;
-            batches.extend([due, unblocked, pending].map(Batch::new));
-        }
+        let charset = table.charset();
+        let Some((mut reads, candidates)) = ReadPhase::begin(table, READ_LIMIT).await? else {
+            return Ok(None);
+        };
 
-        table.end_reads().await?;
-        Ok(batches)
+        let Candidates { due, unblocked, pending } = candidates;
+        let source =
+            RowSource { sender: self.default_sender(), charset, has_step_records: summary.has_step_records };
+        let [due, unblocked, pending] =
+            [due, unblocked, pending].map(|rows| self.parse_unsent(rows, source, changes));
+        let pending = block_behind_waiting_rows(pending, &mut reads, changes).await?;
+        let batches = [due, unblocked, pending].map(Batch::new);
+
+        Ok(Some((reads.finish().await?, batches)))
     }
 
     /// Parses the rows, except those that only have to be deleted.
@@ -218,11 +223,11 @@ impl Relay {
 /// Blocks the new rows whose key has rows that wait, and returns the others.
 async fn block_behind_waiting_rows(
     entries: Vec<ParsedRow>,
-    table: &mut Table,
+    reads: &mut ReadPhase<'_>,
     changes: &mut RowChanges,
 ) -> Result<Vec<ParsedRow>, outgoing::Error> {
     let blocked_keys =
-        table.blocked_keys(entries.iter().filter_map(|entry| entry.key.as_deref()).collect()).await?;
+        reads.blocked_keys(entries.iter().filter_map(|entry| entry.key.as_deref()).collect()).await?;
 
     let mut free = Vec::new();
     for entry in entries {

@@ -1,13 +1,51 @@
 //! The steps of a round in which PostgreSQL and SQLite differ.
 
-use sqlx::FromRow;
+use serde::Serialize;
+use serde_json::json;
 use sqlx::postgres::PgRow;
+use sqlx::query::QueryAs;
 use sqlx::sqlite::SqliteRow;
+use sqlx::{Database, Encode, FromRow, Type};
 
-use super::Error;
 use super::dialect::{Dialect, POSTGRES, SQLITE};
 use super::postgres::PostgresSession;
 use super::sqlite::SqliteFile;
+use super::{Error, Row};
+
+/// The value of a statement's parameter.
+pub(super) enum Argument {
+    Text(String),
+    Integer(i64),
+    Boolean(bool),
+}
+
+impl Argument {
+    pub(super) fn count(count: usize) -> Self {
+        Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
+    }
+
+    /// A JSON array.
+    pub(super) fn list(items: &[impl Serialize]) -> Self {
+        Self::Text(json!(items).to_string())
+    }
+}
+
+/// Binds the arguments in order, for either database.
+pub(super) fn bind_all<'q, D: Database, T>(
+    query: QueryAs<'q, D, T, D::Arguments>,
+    arguments: &'q [Argument],
+) -> QueryAs<'q, D, T, D::Arguments>
+where
+    &'q str: Encode<'q, D> + Type<D>,
+    i64: Encode<'q, D> + Type<D>,
+    bool: Encode<'q, D> + Type<D>,
+{
+    arguments.iter().fold(query, |query, argument| match argument {
+        Argument::Text(text) => query.bind(text.as_str()),
+        Argument::Integer(number) => query.bind(*number),
+        Argument::Boolean(flag) => query.bind(*flag),
+    })
+}
 
 /// How a flush has ended.
 pub(super) enum Flush {
@@ -55,6 +93,23 @@ impl Connection {
         }
     }
 
+    /// Those of the rows that have this status, in any order.
+    pub(super) async fn read_rows(
+        &mut self,
+        ids: &[i64],
+        status: &str,
+        message_bytes: usize,
+    ) -> Result<Vec<Row>, Error> {
+        match self {
+            Self::Postgres(session) => session.read_rows(ids, status, message_bytes).await,
+            Self::Sqlite(file) => {
+                let arguments =
+                    [Argument::list(ids), Argument::Text(status.to_owned()), Argument::count(message_bytes)];
+                file.fetch(SQLITE.read_rows, &arguments).await
+            }
+        }
+    }
+
     /// Releases everything but the relays' lock.
     pub(super) async fn end_reads(&mut self) -> Result<(), Error> {
         match self {
@@ -72,20 +127,32 @@ impl Connection {
     }
 
     /// Runs a statement that returns ids. If a constraint refuses it, the round can go on.
-    pub(super) async fn try_write(&mut self, sql: String, parameter: &str) -> Result<Vec<(i64,)>, Error> {
+    pub(super) async fn try_write(
+        &mut self,
+        sql: &'static str,
+        arguments: &[Argument],
+    ) -> Result<Vec<(i64,)>, Error> {
         match self {
-            Self::Postgres(session) => session.try_write(sql, parameter).await,
-            Self::Sqlite(file) => file.try_write(sql, parameter).await,
+            Self::Postgres(session) => session.try_write(sql, arguments).await,
+            Self::Sqlite(file) => file.try_write(sql, arguments).await,
         }
     }
 
-    pub(super) async fn fetch<T>(&mut self, sql: String, parameter: Option<&str>) -> Result<Vec<T>, Error>
+    pub(super) async fn execute(&mut self, sql: &'static str, arguments: &[Argument]) -> Result<(), Error> {
+        self.fetch::<()>(sql, arguments).await.map(drop)
+    }
+
+    pub(super) async fn fetch<T>(
+        &mut self,
+        sql: &'static str,
+        arguments: &[Argument],
+    ) -> Result<Vec<T>, Error>
     where
         T: for<'r> FromRow<'r, PgRow> + for<'r> FromRow<'r, SqliteRow> + Send + Unpin,
     {
         match self {
-            Self::Postgres(session) => session.fetch(sql, parameter).await,
-            Self::Sqlite(file) => file.fetch(sql, parameter).await,
+            Self::Postgres(session) => session.fetch(sql, arguments).await,
+            Self::Sqlite(file) => file.fetch(sql, arguments).await,
         }
     }
 }

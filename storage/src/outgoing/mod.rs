@@ -5,6 +5,8 @@ mod connection;
 mod database;
 mod dialect;
 mod postgres;
+mod round;
+mod row;
 mod sqlite;
 mod table;
 
@@ -13,8 +15,10 @@ use std::path::PathBuf;
 
 pub use charset::Charset;
 pub use database::Database;
+pub use round::{Candidates, ReadLimit, ReadPhase, WritePhase};
+pub use row::{BlockedRow, RefusedRow, Row, RowChanges, RowId};
 use sqlx::error::ErrorKind;
-pub use table::{BlockedRow, ReadLimit, RefusedRow, Row, RowChanges, RowId, Summary, Table};
+pub use table::{Summary, Table};
 
 use crate::postgres::SetupError;
 
@@ -49,7 +53,6 @@ pub enum Error {
     /// A constraint or a trigger has refused a statement.
     #[error("hub_outgoing: {0}")]
     Constraint(String),
-    /// A statement failed.
     #[error("hub_outgoing: {0}")]
     Statement(String),
 }

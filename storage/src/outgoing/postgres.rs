@@ -4,12 +4,12 @@
 use std::collections::HashSet;
 use std::time::Instant;
 
-use serde_json::json;
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, Executor as _, FromRow, PgConnection, Row as _};
+use sqlx::{AssertSqlSafe, Executor as _, FromRow, PgConnection, Postgres, Row as _};
 
-use super::connection::Flush;
-use super::{Charset, Error, Summary};
+use super::connection::{Argument, Flush, bind_all};
+use super::dialect::POSTGRES;
+use super::{Charset, Error, Row, Summary};
 use crate::postgres::connector::Connector;
 use crate::postgres::setup::with_connection;
 
@@ -24,6 +24,8 @@ const LOCK: &str = "SELECT pg_try_advisory_xact_lock(hashtext('hub_outgoing'), '
 
 const LOCK_ROWS: &str = "SELECT id::bigint FROM hub_outgoing \
      WHERE id IN (SELECT value::bigint FROM jsonb_array_elements($1::jsonb)) FOR UPDATE SKIP LOCKED";
+const LOCK_ONE_ROW: &str = "SELECT id::bigint FROM hub_outgoing \
+     WHERE id IN (SELECT value::bigint FROM jsonb_array_elements($1::jsonb)) LIMIT 1 FOR UPDATE SKIP LOCKED";
 const COMMIT_DURABLY: &str = "SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'; COMMIT";
 
 pub(super) struct PostgresSession {
@@ -70,8 +72,7 @@ impl PostgresSession {
     /// With `synchronous_commit = off`, a commit is visible before it is durable. A later synchronous commit
     /// flushes it, but only if that transaction has written to the WAL, as a row lock does.
     pub(super) async fn flush(&mut self, ids: &[i64]) -> Result<Flush, Error> {
-        let locked: Vec<()> =
-            self.fetch(format!("{LOCK_ROWS} LIMIT 1"), Some(&json!(ids).to_string())).await?;
+        let locked: Vec<()> = self.fetch(LOCK_ONE_ROW, &[Argument::list(ids)]).await?;
         self.execute(COMMIT_DURABLY).await?;
 
         Ok(match self.begin_and_lock().await? {
@@ -83,13 +84,43 @@ impl PostgresSession {
 
     /// Returns those that nobody else has locked.
     pub(super) async fn lock_rows(&mut self, ids: &[i64]) -> Result<HashSet<i64>, Error> {
-        let locked: Vec<(i64,)> = self.fetch(LOCK_ROWS.to_owned(), Some(&json!(ids).to_string())).await?;
+        let locked: Vec<(i64,)> = self.fetch(LOCK_ROWS, &[Argument::list(ids)]).await?;
         Ok(locked.into_iter().map(|(id,)| id).collect())
     }
 
-    /// Lets the transaction go on after a read has failed.
-    pub(super) async fn recover(&mut self) -> Result<(), Error> {
-        self.execute("ROLLBACK TO SAVEPOINT reads").await
+    /// One byte without a meaning in the database's encoding fails the whole statement. Halving finds its
+    /// row, which is then read as it is stored.
+    pub(super) async fn read_rows(
+        &mut self,
+        ids: &[i64],
+        status: &str,
+        message_bytes: usize,
+    ) -> Result<Vec<Row>, Error> {
+        let arguments = |ids: &[i64], as_utf8| {
+            [
+                Argument::list(ids),
+                Argument::Text(status.to_owned()),
+                Argument::count(message_bytes),
+                Argument::Boolean(as_utf8),
+            ]
+        };
+
+        let mut rows = Vec::new();
+        let mut parts = vec![ids];
+        while let Some(part) = parts.pop() {
+            match self.fetch(POSTGRES.read_rows, &arguments(part, true)).await {
+                Err(Error::Untranslatable(_)) => {
+                    self.execute("ROLLBACK TO SAVEPOINT reads").await?;
+                    if part.len() > 1 {
+                        parts.extend(part.chunks(part.len().div_ceil(2)));
+                    } else {
+                        rows.append(&mut self.fetch(POSTGRES.read_rows, &arguments(part, false)).await?);
+                    }
+                }
+                found => rows.append(&mut found?),
+            }
+        }
+        Ok(rows)
     }
 
     pub(super) async fn end_reads(&mut self) -> Result<(), Error> {
@@ -100,9 +131,13 @@ impl PostgresSession {
         self.execute("COMMIT").await
     }
 
-    pub(super) async fn try_write(&mut self, sql: String, parameter: &str) -> Result<Vec<(i64,)>, Error> {
+    pub(super) async fn try_write(
+        &mut self,
+        sql: &'static str,
+        arguments: &[Argument],
+    ) -> Result<Vec<(i64,)>, Error> {
         self.execute("SAVEPOINT write").await?;
-        let result = self.fetch(sql, Some(parameter)).await;
+        let result = self.fetch(sql, arguments).await;
 
         if matches!(result, Err(Error::Constraint(_))) {
             self.execute("ROLLBACK TO SAVEPOINT write; RELEASE SAVEPOINT write").await?;
@@ -110,12 +145,16 @@ impl PostgresSession {
         result
     }
 
-    pub(super) async fn fetch<T>(&mut self, sql: String, parameter: Option<&str>) -> Result<Vec<T>, Error>
+    pub(super) async fn fetch<T>(
+        &mut self,
+        sql: &'static str,
+        arguments: &[Argument],
+    ) -> Result<Vec<T>, Error>
     where
         T: for<'r> FromRow<'r, PgRow> + Send + Unpin,
     {
         // An unnamed statement needs no support from a pooler.
-        let query = sqlx::query_as(AssertSqlSafe(sql)).bind(parameter).persistent(false);
+        let query = bind_all::<Postgres, T>(sqlx::query_as(sql), arguments).persistent(false);
         Ok(query.fetch_all(&mut self.connection).await?)
     }
 

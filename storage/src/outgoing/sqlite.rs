@@ -11,9 +11,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use sqlx::sqlite::{SqliteConnectOptions, SqliteRow};
-use sqlx::{AssertSqlSafe, Connection as _, Executor as _, FromRow, SqliteConnection};
+use sqlx::{Connection as _, Executor as _, FromRow, Sqlite, SqliteConnection};
 
 use super::Error;
+use super::connection::{Argument, bind_all};
 
 /// A commit becomes visible some time after its last write, and file times are coarse.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
@@ -63,9 +64,8 @@ impl SqliteFile {
 
     /// Checks the encoding, and returns an id that all relays of this file get, whatever their mounts.
     pub(super) async fn inspect(&mut self) -> Result<String, Error> {
-        let widths: Vec<(i64,)> = self
-            .fetch("SELECT length(CAST('a' AS BLOB)) FROM sqlite_schema LIMIT 1".to_owned(), None)
-            .await?;
+        let widths: Vec<(i64,)> =
+            self.fetch("SELECT length(CAST('a' AS BLOB)) FROM sqlite_schema LIMIT 1", &[]).await?;
         if widths.iter().any(|(width,)| *width != 1) {
             return Err(Error::Utf16);
         }
@@ -118,13 +118,21 @@ impl SqliteFile {
     }
 
     /// Commits at once, because only that checks a deferred constraint.
-    pub(super) async fn try_write(&mut self, sql: String, parameter: &str) -> Result<Vec<(i64,)>, Error> {
-        let result = self.fetch(sql, Some(parameter)).await;
+    pub(super) async fn try_write(
+        &mut self,
+        sql: &'static str,
+        arguments: &[Argument],
+    ) -> Result<Vec<(i64,)>, Error> {
+        let result = self.fetch(sql, arguments).await;
         let committed = self.close().await;
         result.and_then(|ids| committed.map(|()| ids))
     }
 
-    pub(super) async fn fetch<T>(&mut self, sql: String, parameter: Option<&str>) -> Result<Vec<T>, Error>
+    pub(super) async fn fetch<T>(
+        &mut self,
+        sql: &'static str,
+        arguments: &[Argument],
+    ) -> Result<Vec<T>, Error>
     where
         T: for<'r> FromRow<'r, SqliteRow> + Send + Unpin,
     {
@@ -134,7 +142,7 @@ impl SqliteFile {
         };
         let connection = self.connection.insert(connection);
 
-        Ok(sqlx::query_as(AssertSqlSafe(sql)).bind(parameter).fetch_all(connection).await?)
+        Ok(bind_all::<Sqlite, T>(sqlx::query_as(sql), arguments).fetch_all(connection).await?)
     }
 
     fn open_lock(&self) -> Result<File, Error> {
