@@ -3,12 +3,16 @@
 use clap::{Subcommand, ValueEnum};
 use clap_complete::ArgValueCompleter;
 use hub_core::error::code;
-use message_hub_client::{Call, Client, ClusterView, DrainInput, Error, TransferInput, push_query};
+use hub_types::cluster::{
+    ClusterView, DrainInput, NodeView, QuorumView, ResumeView, TransferInput, TransferView,
+};
+use message_hub_client::{Call, Client, Error, push_query};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::args::ClientArgs;
-use super::output::{self, Column, Output};
+use super::output::{self, ColumnOf, Output};
 use super::{Exit, Failure, cluster_status, cluster_upgrade, completers, recover};
 
 /// Show and operate the cluster.
@@ -69,21 +73,11 @@ enum Command {
     },
 }
 
-/// A node, named with or without the flag.
 #[derive(Debug, clap::Args)]
 struct OneNode {
     /// The node [default: the one you ask].
-    #[arg(value_name = "ID", value_parser = parse_node_id, conflicts_with = "node", add = ArgValueCompleter::new(completers::nodes))]
+    #[arg(value_name = "ID", value_parser = parse_node_id, add = ArgValueCompleter::new(completers::nodes))]
     id: Option<u64>,
-    /// The same.
-    #[arg(long, value_name = "ID", value_parser = parse_node_id, hide = true)]
-    node: Option<u64>,
-}
-
-impl OneNode {
-    fn id(&self) -> Option<u64> {
-        self.id.or(self.node)
-    }
 }
 
 fn parse_node_id(text: &str) -> Result<u64, &'static str> {
@@ -108,46 +102,44 @@ impl From<Group> for message_hub_client::Group {
     }
 }
 
-/// The part of the hub's answer that `members` shows.
-#[derive(Deserialize)]
-struct Members {
-    nodes: Vec<Value>,
-}
+const PATH: &str = "/api/v1/cluster";
 
-const MEMBERS: &[Column] = &[
-    ("NODE", "/id"),
-    ("ROLE", "/role"),
-    ("LIVE", "/live"),
-    ("DRAINING", "/draining"),
-    ("VERSION", "/version"),
-    ("REST", "/rest_url"),
-    ("RAFT", "/raft_addr"),
+const MEMBERS: &[ColumnOf<NodeView>] = &[
+    ("NODE", |node| node.id.to_string()),
+    ("ROLE", |node| node.role.clone()),
+    ("LIVE", |node| node.live.to_string()),
+    ("DRAINING", |node| node.draining.to_string()),
+    ("VERSION", |node| node.version.clone()),
+    ("REST", |node| node.rest_url.clone()),
+    ("RAFT", |node| node.raft_addr.clone()),
 ];
+
+const TRANSFER: &[ColumnOf<TransferView>] =
+    &[("group", |transfer| transfer.group.clone()), ("leader", |transfer| transfer.leader.to_string())];
+
+const QUORUM: &[ColumnOf<QuorumView>] =
+    &[("safe", |quorum| quorum.safe.to_string()), ("reason", |quorum| quorum.reason.clone())];
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.client.client()?;
     let output = args.client.output();
     match args.command {
         Command::Status => cluster_status::run(&client, output).await,
-        Command::Members => {
-            let Members { nodes } = client.send(Call::get("/api/v1/cluster")).await?.json()?;
-            let page = json!({ "items": nodes }).to_string();
-            output.page(&page.into(), MEMBERS)
-        }
+        Command::Members => members(&client, output).await,
         Command::Drain(node) => {
-            let node = set_traffic(&client, "drain", node.id(), "takes no new work").await?;
+            let node = set_traffic(&client, "drain", node.id, "takes no new work").await?;
             output::note(&format!("to let it work again: message-hub cluster undrain {node}"));
             Ok(())
         }
         Command::Undrain(node) => {
-            set_traffic(&client, "undrain", node.id(), "takes work again").await.map(drop)
+            set_traffic(&client, "undrain", node.id, "takes work again").await.map(drop)
         }
         Command::Recover(args) => recover::run(args, output).await,
         Command::Upgrade { finish: true, yes } => cluster_upgrade::finish(&client, yes).await,
         Command::Upgrade { finish: false, .. } => cluster_upgrade::show(&client, output).await,
         Command::Resume => resume(&client, output).await,
         Command::Remove { node } => {
-            client.send(Call::delete(format!("/api/v1/cluster/members/{node}")).long()).await?;
+            client.send(Call::delete(format!("{PATH}/members/{node}")).long()).await?;
             output::note(&format!(
                 "removed node {node}. To let its machine join again as a new node: message-hub serve --rejoin --join HOST:PORT"
             ));
@@ -155,25 +147,36 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         Command::TransferLeader { group, to } => {
             let body = json!(TransferInput { group: group.into(), to });
-            let call = Call::post("/api/v1/cluster/transfer-leader").json(body.to_string()).long();
+            let call = Call::post(format!("{PATH}/transfer-leader")).json(body.to_string()).long();
             // Without a target, a repeat could move the leadership again.
             let client = if to.is_none() { client.once() } else { client };
-            let response = client.send(call).await?;
-            if response.body.is_empty() {
-                output::note("handed over");
-                return Ok(());
-            }
-            output.item(&response.body, &[("group", "/group"), ("leader", "/leader"), ("term", "/term")])
+            output.item_of(&client.send(call).await?.body, TRANSFER)
         }
         Command::Quorum { without } => quorum(&client, output, without).await,
     }
+}
+
+/// The cluster, as the first node that answers knows it.
+pub(crate) async fn read(client: &Client) -> Result<ClusterView, Error> {
+    client.send(Call::get(PATH)).await?.json()
+}
+
+async fn members(client: &Client, output: Output) -> Result<(), Failure> {
+    /// Keeps the hub's text, which the JSON formats pass on.
+    #[derive(Deserialize)]
+    struct Members {
+        nodes: Box<RawValue>,
+    }
+
+    let Members { nodes } = client.send(Call::get(PATH)).await?.json()?;
+    output.page_of(&format!(r#"{{"items":{nodes}}}"#).into(), MEMBERS)
 }
 
 /// Takes a node out of traffic, or back. Returns its id.
 async fn set_traffic(client: &Client, call: &str, node: Option<u64>, done: &str) -> Result<u64, Failure> {
     let node = resolve_node(client, node).await?;
     let body = json!(DrainInput { node_id: Some(node) }).to_string();
-    client.send(Call::post(format!("/api/v1/cluster/{call}")).json(body).long()).await?;
+    client.send(Call::post(format!("{PATH}/{call}")).json(body).long()).await?;
     output::note(&format!("node {node} {done}"));
     Ok(node)
 }
@@ -185,21 +188,14 @@ async fn resolve_node(client: &Client, node: Option<u64>) -> Result<u64, Failure
         return Ok(node);
     }
     let first = client.urls().first().map(|url| client.only(url.clone()));
-    let response = first.as_ref().unwrap_or(client).send(Call::get("/api/v1/cluster")).await;
+    let response = first.as_ref().unwrap_or(client).send(Call::get(PATH)).await;
     let response = response.map_err(Failure::DefaultNode)?;
     Ok(response.json::<ClusterView>()?.node_id)
 }
 
 async fn resume(client: &Client, output: Output) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct Resumed {
-        resumed: bool,
-        #[serde(default)]
-        data_loss_acknowledged: bool,
-        transactions_paused: bool,
-    }
-    let response = client.send(Call::post("/api/v1/cluster/resume")).await?;
-    let Resumed { resumed, data_loss_acknowledged, transactions_paused } = response.json()?;
+    let response = client.send(Call::post(format!("{PATH}/resume"))).await?;
+    let ResumeView { resumed, data_loss_acknowledged, transactions_paused } = response.json()?;
     output::note(if resumed {
         "resumed: messages are delivered"
     } else if data_loss_acknowledged {
@@ -216,16 +212,12 @@ async fn resume(client: &Client, output: Output) -> Result<(), Failure> {
 }
 
 async fn quorum(client: &Client, output: Output, without: Option<u64>) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct QuorumReport {
-        safe: bool,
-    }
     // It changes nothing, and its answer names the node, so any node may answer.
     let node = match without {
         Some(node) => node,
-        None => client.send(Call::get("/api/v1/cluster")).await?.json::<ClusterView>()?.node_id,
+        None => read(client).await?.node_id,
     };
-    let mut path = "/api/v1/cluster/quorum".to_owned();
+    let mut path = format!("{PATH}/quorum");
     push_query(&mut path, "without", &node.to_string());
     let response = match client.send(Call::get(path)).await {
         Err(Error::Refused(problem)) if problem.code == code::NO_NODE.to_string() => {
@@ -234,8 +226,8 @@ async fn quorum(client: &Client, output: Output, without: Option<u64>) -> Result
         }
         response => response?,
     };
-    let QuorumReport { safe } = response.json()?;
-    output.item(&response.body, &[("safe", "/safe"), ("reason", "/reason")])?;
+    let QuorumView { safe, .. } = response.json()?;
+    output.item_of(&response.body, QUORUM)?;
     if safe { Ok(()) } else { Err(Failure::Reported(Exit::Refused)) }
 }
 

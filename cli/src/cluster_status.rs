@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hub_core::size::format_bytes;
-use message_hub_client::{Call, CatchUpView, Client, ClusterView, GroupView, NodeView};
+use hub_types::cluster::{CatchUpView, ClusterView, GroupView, NodeView};
+use message_hub_client::{Client, Group};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
-use super::{Failure, Output};
+use super::{Failure, Output, cluster};
 
 /// How long a node may take to answer.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,41 +18,39 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 struct Row {
     id: u64,
     role: String,
-    live: Option<bool>,
+    live: bool,
     draining: bool,
     version: String,
     rest_url: String,
     /// Its setting for encryption between nodes; absent if unknown.
     tls: Option<String>,
-    leads: Vec<String>,
+    leads: Vec<Group>,
     reached: bool,
     /// By group: entries that the leader has and this node has not applied; absent if unknown.
-    lag: BTreeMap<String, u64>,
+    lag: BTreeMap<Group, u64>,
 }
 
 impl Row {
     /// Whether this command could not reach it, although the node that was asked first says that it is live.
     fn is_relayed(&self) -> bool {
-        !self.reached && self.live == Some(true)
+        !self.reached && self.live
     }
 }
 
 /// Whether the cluster was restored, and waits for `cluster resume`; `false` if the token may not read that.
 pub(crate) async fn is_restored(client: &Client) -> bool {
-    let response = client.send(Call::get("/api/v1/cluster")).await;
-    response
-        .is_ok_and(|response| response.json().is_ok_and(|cluster: ClusterView| cluster.standstill.is_some()))
+    cluster::read(client).await.is_ok_and(|cluster| cluster.standstill.is_some())
 }
 
 pub(super) async fn run(client: &Client, output: Output) -> Result<(), Failure> {
-    let first: ClusterView = client.send(Call::get("/api/v1/cluster")).await?.json()?;
+    let first = cluster::read(client).await?;
     let views = fetch_views(client, &first).await;
     let rows: Vec<Row> = first.nodes.iter().map(|node| row(node, &first, &views)).collect();
-    let groups: Vec<&String> = first.groups.keys().collect();
+    let groups: Vec<Group> = first.groups.iter().map(|(group, _)| group).collect();
     let titles = ["NODE", "ROLE", "LIVE", "LEADS"]
         .into_iter()
         .map(str::to_owned)
-        .chain(groups.iter().map(|group| format!("{} LAG", group.to_uppercase())))
+        .chain(groups.iter().map(|group| format!("{} LAG", group.into_str().to_uppercase())))
         .chain(["TLS", "VERSION", "REST"].map(str::to_owned))
         .collect::<Vec<_>>();
     let lines: Vec<Vec<String>> = rows.iter().map(|row| table_row(row, &groups)).collect();
@@ -79,8 +78,8 @@ pub(super) async fn run(client: &Client, output: Output) -> Result<(), Failure> 
             plain.join(", ")
         ));
     }
-    if let Some(upgrade) = first.upgrade.as_ref().filter(|upgrade| !upgrade.is_finished()) {
-        super::output::note(&super::cluster_upgrade::next_step(upgrade));
+    if !first.upgrade.is_finished() {
+        super::output::note(&super::cluster_upgrade::next_step(&first.upgrade));
     }
     if let Some(found) = &first.standstill {
         super::output::note(&format!(
@@ -89,10 +88,11 @@ pub(super) async fn run(client: &Client, output: Output) -> Result<(), Failure> 
         ));
     }
     for (group, view) in latest_group_views(&first, &views) {
+        let group = group.into_str();
         if view.leader.is_none() {
             super::output::note(&format!("group {group} has no leader at the moment"));
         }
-        view.catching_up.iter().for_each(|follower| note_catch_up(&group, follower));
+        view.catching_up.iter().for_each(|follower| note_catch_up(group, follower));
     }
     Ok(())
 }
@@ -115,7 +115,7 @@ async fn fetch_views(client: &Client, first: &ClusterView) -> BTreeMap<u64, Clus
         let client = client.only(url).within(NODE_TIMEOUT);
         let id = node.id;
         asked.spawn(async move {
-            let view = client.send(Call::get("/api/v1/cluster")).await.ok()?.json::<ClusterView>().ok()?;
+            let view = cluster::read(&client).await.ok()?;
             // Another process may listen there by now.
             (view.node_id == id).then_some((id, view))
         });
@@ -124,19 +124,16 @@ async fn fetch_views(client: &Client, first: &ClusterView) -> BTreeMap<u64, Clus
 }
 
 /// Each group as the node with the highest term sees it; the leader itself, if it answered.
-fn latest_group_views(
-    first: &ClusterView,
-    views: &BTreeMap<u64, ClusterView>,
-) -> BTreeMap<String, GroupView> {
-    let mut found: BTreeMap<String, (bool, GroupView)> = BTreeMap::new();
+fn latest_group_views(first: &ClusterView, views: &BTreeMap<u64, ClusterView>) -> BTreeMap<Group, GroupView> {
+    let mut found: BTreeMap<Group, (bool, GroupView)> = BTreeMap::new();
     for view in std::iter::once(first).chain(views.values()) {
-        for (name, group) in &view.groups {
+        for (name, group) in view.groups.iter() {
             let own = group.leader == Some(view.node_id);
-            let better = found.get(name).is_none_or(|(best_own, best)| {
+            let better = found.get(&name).is_none_or(|(best_own, best)| {
                 (group.term, own, group.last_log_index) > (best.term, *best_own, best.last_log_index)
             });
             if better {
-                found.insert(name.clone(), (own, group.clone()));
+                found.insert(name, (own, group.clone()));
             }
         }
     }
@@ -146,11 +143,11 @@ fn latest_group_views(
 fn row(node: &NodeView, first: &ClusterView, views: &BTreeMap<u64, ClusterView>) -> Row {
     let groups = latest_group_views(first, views);
     let own = views.get(&node.id);
-    let lag = |(name, group): (&String, &GroupView)| {
-        let own_index = own.and_then(|own| own.groups.get(name)?.applied_index);
+    let lag = |(&name, group): (&Group, &GroupView)| {
+        let own_index = own.and_then(|own| own.groups.get(name)).map(|own| own.applied_index);
         let applied =
-            own_index.or_else(|| node.applied.get(name).copied().filter(|_| node.live == Some(true)))?;
-        Some((name.clone(), group.last_log_index.unwrap_or(0).saturating_sub(applied)))
+            own_index.or_else(|| node.applied.get(name.into_str()).copied().filter(|_| node.live))?;
+        Some((name, group.last_log_index.saturating_sub(applied)))
     };
     Row {
         id: node.id,
@@ -165,26 +162,24 @@ fn row(node: &NodeView, first: &ClusterView, views: &BTreeMap<u64, ClusterView>)
         leads: groups
             .iter()
             .filter(|(_, group)| group.leader == Some(node.id))
-            .map(|(name, _)| name.clone())
+            .map(|(name, _)| *name)
             .collect(),
         reached: own.is_some(),
         lag: groups.iter().filter_map(lag).collect(),
     }
 }
 
-fn table_row(row: &Row, groups: &[&String]) -> Vec<String> {
-    let live = match (row.live, row.reached, row.draining) {
-        (_, true, true) => "draining",
-        (Some(true), true, _) => "yes",
-        (_, true, _) => "answers",
-        (Some(true), false, true) => "draining",
-        (Some(true), false, _) => "yes",
-        (_, false, _) => "no",
+fn table_row(row: &Row, groups: &[Group]) -> Vec<String> {
+    let live = match (row.live, row.reached) {
+        (false, false) => "no",
+        _ if row.draining => "draining",
+        (true, _) => "yes",
+        (false, true) => "answers",
     };
-    let mut line = vec![row.id.to_string(), row.role.clone(), live.to_owned(), row.leads.join(", ")];
-    line.extend(
-        groups.iter().map(|group| row.lag.get(*group).map_or_else(|| "?".to_owned(), u64::to_string)),
-    );
+    let leads: Vec<&str> = row.leads.iter().map(Group::into_str).collect();
+
+    let mut line = vec![row.id.to_string(), row.role.clone(), live.to_owned(), leads.join(", ")];
+    line.extend(groups.iter().map(|group| row.lag.get(group).map_or_else(|| "?".to_owned(), u64::to_string)));
     line.extend([
         row.tls.clone().unwrap_or_else(|| "?".to_owned()),
         row.version.clone(),
@@ -195,21 +190,25 @@ fn table_row(row: &Row, groups: &[&String]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use serde_json::json;
+    use hub_types::cluster::GroupsView;
 
-    fn view(node: u64, leader: u64, term: u64, last: u64, applied: u64) -> ClusterView {
-        let group = json!({"leader": leader, "term": term, "last_log_index": last, "applied_index": applied});
-        serde_json::from_value(json!({
-            "node_id": node,
-            "groups": {"control": group},
-            "nodes": [
-                {"id": 1, "rest_url": "http://a", "role": "voter", "live": true},
-                {"id": 2, "rest_url": "http://b", "role": "voter", "live": true, "applied": {"control": 70}},
-                {"id": 3, "rest_url": "http://c", "role": "voter", "live": false, "applied": {"control": 70}},
+    use super::*;
+
+    fn view(node_id: u64, leader: u64, term: u64, last_log_index: u64, applied_index: u64) -> ClusterView {
+        let control =
+            GroupView { leader: Some(leader), term, last_log_index, applied_index, ..GroupView::default() };
+        let applied = BTreeMap::from([("control".to_owned(), 70)]);
+
+        ClusterView {
+            node_id,
+            groups: GroupsView { control, messages: None },
+            nodes: vec![
+                NodeView { id: 1, live: true, ..NodeView::default() },
+                NodeView { id: 2, live: true, applied: applied.clone(), ..NodeView::default() },
+                NodeView { id: 3, live: false, applied, ..NodeView::default() },
             ],
-        }))
-        .unwrap()
+            ..ClusterView::default()
+        }
     }
 
     #[test]
@@ -217,15 +216,15 @@ mod tests {
         let first = view(2, 1, 3, 90, 80);
         let views = BTreeMap::from([(1, view(1, 1, 3, 100, 100)), (2, view(2, 1, 3, 90, 80))]);
         let behind = row(&first.nodes[1], &first, &views);
-        assert_eq!(behind.lag["control"], 20);
-        assert_eq!(table_row(&row(&first.nodes[0], &first, &views), &[&"control".to_owned()])[3], "control");
+        assert_eq!(behind.lag[&Group::Control], 20);
+        assert_eq!(table_row(&row(&first.nodes[0], &first, &views), &[Group::Control])[3], "control");
     }
 
     #[test]
     fn a_deposed_leader_is_not_believed() {
         let first = view(1, 1, 3, 100, 100);
         let views = BTreeMap::from([(1, first.clone()), (2, view(2, 2, 4, 101, 101))]);
-        assert_eq!(latest_group_views(&first, &views)["control"].leader, Some(2));
+        assert_eq!(latest_group_views(&first, &views)[&Group::Control].leader, Some(2));
     }
 
     #[test]
@@ -234,14 +233,14 @@ mod tests {
         let views = BTreeMap::from([(1, first.clone())]);
         let relayed = row(&first.nodes[1], &first, &views);
         assert!(relayed.is_relayed());
-        assert_eq!(table_row(&relayed, &[&"control".to_owned()])[2..5], ["yes", "", "30"]);
+        assert_eq!(table_row(&relayed, &[Group::Control])[2..5], ["yes", "", "30"]);
     }
 
     #[test]
     fn a_silent_node_has_no_lag() {
         let first = view(1, 1, 3, 100, 100);
         let views = BTreeMap::from([(1, first.clone())]);
-        let silent = table_row(&row(&first.nodes[2], &first, &views), &[&"control".to_owned()]);
+        let silent = table_row(&row(&first.nodes[2], &first, &views), &[Group::Control]);
         assert_eq!(silent[2], "no");
         assert_eq!(silent[4], "?");
     }

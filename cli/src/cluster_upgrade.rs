@@ -1,39 +1,26 @@
 //! `cluster upgrade`: which versions the nodes run, and may run.
 
 use hub_core::control::Formats;
-use hub_types::cluster::RestrictedSubscription;
-use message_hub_client::{Answer, Call, Client, ClusterView, UpgradeView};
-use serde::Deserialize;
+use hub_types::cluster::{ClusterView, NodeView, RestrictedSubscription, UpgradeView};
+use message_hub_client::{Call, Client};
+use serde_json::json;
 
-use super::output::{self, Output, note};
-use super::{Exit, Failure};
+use super::output::{self, ColumnOf, Output, note};
+use super::{Failure, cluster};
 
 const KEEPS_DEAD_LETTERS: &str = "the cluster keeps all dead letters, as version 0.1 did. Seven days after \
     `message-hub cluster upgrade --finish`, `messages.dead_letter_retention` and `messages.dead_letter_bytes` \
     begin to apply";
 
-/// What finishing the upgrade changes. The client's `UpgradeView` is released, so it cannot get these fields.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Effects {
-    keeps_dead_letters: bool,
-    restricted_subscriptions: Vec<RestrictedSubscription>,
-}
-
-impl Effects {
-    fn read(cluster: &Answer) -> Result<Self, Failure> {
-        #[derive(Deserialize)]
-        struct Cluster {
-            upgrade: Option<Effects>,
-        }
-
-        Ok(cluster.json::<Cluster>()?.upgrade.unwrap_or_default())
-    }
-}
+const NODES: &[ColumnOf<NodeView>] = &[
+    ("NODE", |node| node.id.to_string()),
+    ("LIVE", |node| if node.live { "yes" } else { "no" }.to_owned()),
+    ("VERSION", |node| node.version.clone()),
+    ("REST", |node| node.rest_url.clone()),
+];
 
 pub(super) async fn finish(client: &Client, yes: bool) -> Result<(), Failure> {
-    let restricted =
-        Effects::read(&client.send(Call::get("/api/v1/cluster")).await?)?.restricted_subscriptions;
+    let restricted = cluster::read(client).await?.upgrade.restricted_subscriptions;
     warn_of_restricted(&restricted);
     if !restricted.is_empty() && !yes {
         confirm()?;
@@ -77,42 +64,22 @@ fn warn_of_restricted(subscriptions: &[RestrictedSubscription]) {
 }
 
 pub(super) async fn show(client: &Client, output: Output) -> Result<(), Failure> {
-    let response = client.send(Call::get("/api/v1/cluster")).await?;
-    let cluster: ClusterView = response.json()?;
-    let Effects { keeps_dead_letters, restricted_subscriptions } = Effects::read(&response)?;
-    let titles = ["NODE", "LIVE", "VERSION", "REST"];
-    let live = |live: Option<bool>| if live == Some(false) { "no" } else { "yes" };
-    let rows: Vec<Vec<String>> = cluster
-        .nodes
-        .iter()
-        .map(|node| {
-            vec![node.id.to_string(), live(node.live).to_owned(), node.version.clone(), node.rest_url.clone()]
-        })
-        .collect();
-    let nodes: Vec<_> = cluster
-        .nodes
-        .iter()
-        .map(|node| {
-            serde_json::json!({
-                "id": node.id, "live": node.live, "version": node.version, "rest_url": node.rest_url,
-            })
-        })
-        .collect();
-    let document = serde_json::json!({
-        "nodes": nodes, "upgrade": cluster.upgrade, "keeps_dead_letters": keeps_dead_letters,
-        "restricted_subscriptions": restricted_subscriptions,
+    let ClusterView { nodes, upgrade, .. } = cluster::read(client).await?;
+    let summary = |node: &NodeView| json!({"id": node.id, "live": node.live, "version": node.version, "rest_url": node.rest_url});
+    let document = json!({
+        "nodes": nodes.iter().map(summary).collect::<Vec<_>>(),
+        "upgrade": upgrade,
+        "keeps_dead_letters": upgrade.keeps_dead_letters,
+        "restricted_subscriptions": upgrade.restricted_subscriptions,
     });
-    output.rows(&titles, &rows, &document)?;
-    let Some(upgrade) = cluster.upgrade else {
-        note("the node that answered runs 0.1: ask one of the new version how far the upgrade is");
-        return Err(Failure::Reported(Exit::Failed));
-    };
-    warn_of_restricted(&restricted_subscriptions);
-    if is_outdated(&upgrade, cluster.nodes.iter().map(|node| node.version.as_str())) {
+    output.rows_of(&nodes, NODES, &document)?;
+
+    warn_of_restricted(&upgrade.restricted_subscriptions);
+    if is_outdated(&upgrade, nodes.iter().map(|node| node.version.as_str())) {
         note(
             "the node that answered runs the old version: ask one of the new version how far the upgrade is",
         );
-    } else if keeps_dead_letters {
+    } else if upgrade.keeps_dead_letters {
         note(KEEPS_DEAD_LETTERS);
     } else {
         note(&next_step(&upgrade));
@@ -129,7 +96,7 @@ fn is_outdated<'a>(upgrade: &UpgradeView, mut versions: impl Iterator<Item = &'a
 
 /// The operator's next step.
 pub(super) fn next_step(upgrade: &UpgradeView) -> String {
-    let UpgradeView { oldest_version, next_oldest_version, outdated_nodes } = upgrade;
+    let UpgradeView { oldest_version, next_oldest_version, outdated_nodes, .. } = upgrade;
     if upgrade.is_finished() {
         return format!("nothing to finish: every node runs {oldest_version} or newer");
     }
@@ -153,6 +120,7 @@ mod tests {
                 oldest_version: oldest.to_owned(),
                 next_oldest_version: "0.2.0".to_owned(),
                 outdated_nodes: outdated.to_vec(),
+                ..UpgradeView::default()
             })
         };
         assert!(step("0.1.0", &[1, 3]).ends_with("0.2.0 or newer: 1, 3"));
@@ -165,7 +133,7 @@ mod tests {
         let response = UpgradeView {
             oldest_version: "0.2.0".to_owned(),
             next_oldest_version: "0.2.0".to_owned(),
-            outdated_nodes: Vec::new(),
+            ..UpgradeView::default()
         };
         assert!(!is_outdated(&response, ["0.2.0", "0.2.1"].into_iter()));
         assert!(is_outdated(&response, ["0.2.0", "0.3.0"].into_iter()));

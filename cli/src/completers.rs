@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use clap_complete::CompletionCandidate;
+use hub_types::cluster::{ClusterView, NodeView};
 use message_hub_client::{Answer, Call};
 use serde_json::Value;
 
@@ -49,7 +50,13 @@ pub(crate) fn dead_letters(prefix: &OsStr) -> Vec<CompletionCandidate> {
 
 /// Ids of nodes.
 pub(crate) fn nodes(prefix: &OsStr) -> Vec<CompletionCandidate> {
-    candidates("/api/v1/cluster", "/nodes", prefix, "/id", "/rest_url")
+    let cluster = fetch("/api/v1/cluster").and_then(|response| response.json::<ClusterView>().ok());
+    let candidate = |node: NodeView| {
+        let id = node.id.to_string();
+        has_prefix(&id, prefix).then(|| CompletionCandidate::new(id).help(Some(node.rest_url.into())))
+    };
+
+    cluster.into_iter().flat_map(|cluster| cluster.nodes).filter_map(candidate).collect()
 }
 
 /// Names of contexts.

@@ -11,8 +11,9 @@ use hub_devtools::demo::Demo;
 use hub_devtools::dev_cluster::{DevCluster, Options, load_or_create_key};
 use hub_devtools::pluralize;
 use hub_node::config::file_name;
+use hub_types::cluster::ClusterView;
 use indicatif::{ProgressBar, ProgressStyle};
-use message_hub_client::{Call, Client, ClusterView, source};
+use message_hub_client::{Client, source};
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -120,7 +121,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     };
     let copy = if cluster.is_temporary() { TemporaryCopy::of(&cluster, &options.environment)? } else { None };
     let client = cluster.client().map_err(Failure::failed)?;
-    let view = client.send(Call::get("/api/v1/cluster")).await?.json::<ClusterView>()?;
+    let view = crate::cluster::read(&client).await?;
 
     let hub = connection_details(&cluster)?;
     let discovery = discovery.filter(|one| warn_if_not_discoverable(one.publish(&hub)).is_some());
@@ -227,7 +228,7 @@ struct Session {
 type Leaders = BTreeMap<String, Option<u64>>;
 
 fn leaders(view: &ClusterView) -> Leaders {
-    view.groups.iter().map(|(name, group)| (name.clone(), group.leader)).collect()
+    view.groups.iter().map(|(name, group)| (name.into_str().to_owned(), group.leader)).collect()
 }
 
 impl Session {
@@ -348,9 +349,7 @@ impl Session {
 async fn poll_leaders(client: Client, sender: watch::Sender<Leaders>) {
     loop {
         tokio::time::sleep(LEADER_POLL_INTERVAL).await;
-        if let Ok(response) = client.send(Call::get("/api/v1/cluster")).await
-            && let Ok(view) = response.json::<ClusterView>()
-        {
+        if let Ok(view) = crate::cluster::read(&client).await {
             let now = leaders(&view);
             sender.send_if_modified(|current| {
                 let changed = *current != now;

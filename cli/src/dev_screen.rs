@@ -7,7 +7,7 @@ use hub_devtools::demo::Counts;
 use hub_devtools::demo_topic::TOPIC;
 use hub_devtools::dev_cluster::DevCluster;
 use hub_devtools::pluralize;
-use message_hub_client::ClusterView;
+use hub_types::cluster::ClusterView;
 
 use super::{Exit, Failure, Output, output};
 
@@ -55,7 +55,7 @@ fn row(cluster: &DevCluster, view: &ClusterView, position: usize) -> Option<Vec<
     let node = cluster.nodes().get(position)?;
     let id = cluster.node_id(position)?;
     let leads =
-        view.groups.iter().filter(|(_, group)| group.leader == Some(id)).map(|(name, _)| name.as_str());
+        view.groups.iter().filter(|(_, group)| group.leader == Some(id)).map(|(name, _)| name.into_str());
     Some(vec![
         id.to_string(),
         node.url()?.as_str().trim_end_matches('/').to_owned(),

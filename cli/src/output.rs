@@ -10,6 +10,7 @@ pub(crate) use hub_devtools::{note, printable};
 use hub_types::raw_json::parse_response;
 use message_hub_client::{Error, Problem};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
@@ -18,6 +19,9 @@ use super::{Exit, Failure, dev_discovery, login};
 
 /// A column of a table, or a line of one item: its title and the JSON pointer to its value.
 pub(crate) type Column = (&'static str, &'static str);
+
+/// The same for a view: its title, and its text as a function of the view.
+pub(crate) type ColumnOf<T> = (&'static str, fn(&T) -> String);
 
 /// Prints data in the format that was asked for.
 #[derive(Clone, Copy, Debug)]
@@ -64,14 +68,32 @@ impl Output {
 
     /// A page of items as the hub sent it: `{items, next_cursor}`, or `{messages}`.
     pub(crate) fn page(self, body: &Bytes, columns: &[Column]) -> Result<(), Failure> {
-        if self.format == Format::Json {
+        if self.is_table() { print_page(&parse(body)?, columns) } else { self.raw_page(body) }
+    }
+
+    /// Like [`Self::page`], for a page of views.
+    pub(crate) fn page_of<T: DeserializeOwned>(
+        self,
+        body: &Bytes,
+        columns: &[ColumnOf<T>],
+    ) -> Result<(), Failure> {
+        if !self.is_table() {
+            return self.raw_page(body);
+        }
+
+        let page: Page<T> = deserialize(body)?;
+        print_views(&page.items, columns)?;
+        page.note_cursor();
+        Ok(())
+    }
+
+    /// A page as it came, or each of its items on a line for `jsonl`.
+    fn raw_page(self, body: &Bytes) -> Result<(), Failure> {
+        if !self.is_jsonl() {
             return self.raw(body);
         }
-        if self.is_table() {
-            return print_page(&parse(body)?, columns);
-        }
-        let page: Page<&RawValue> =
-            serde_json::from_slice(body).map_err(|source| Error::Answer { source })?;
+
+        let page: Page<&RawValue> = deserialize(body)?;
         for item in &page.items {
             print(json_line(item.get()).as_bytes())?;
         }
@@ -85,6 +107,20 @@ impl Output {
             return self.raw(body);
         }
         print_item(&parse(body)?, columns)
+    }
+
+    /// Like [`Self::item`], for a view.
+    pub(crate) fn item_of<T: DeserializeOwned>(
+        self,
+        body: &Bytes,
+        columns: &[ColumnOf<T>],
+    ) -> Result<(), Failure> {
+        if !self.is_table() {
+            return self.raw(body);
+        }
+
+        let item: T = deserialize(body)?;
+        print_fields(columns.iter().map(|(title, text)| (*title, text(&item))))
     }
 
     /// A list within one item, for people: nothing if it is empty.
@@ -102,6 +138,16 @@ impl Output {
             (Format::Jsonl, _) => print(document.to_string().as_bytes()),
             (Format::Json, _) => print(format!("{document:#}").as_bytes()),
         }
+    }
+
+    /// Like [`Self::rows`], with a row for each view.
+    pub(crate) fn rows_of<T>(
+        self,
+        items: &[T],
+        columns: &[ColumnOf<T>],
+        document: &Value,
+    ) -> Result<(), Failure> {
+        if self.is_table() { print_views(items, columns) } else { self.result(document) }
     }
 
     /// The result of a command that tells people in a note what it has done.
@@ -141,6 +187,10 @@ pub(crate) fn parse(body: &[u8]) -> Result<Value, Error> {
     parse_response(body).map_err(|source| Error::Answer { source })
 }
 
+fn deserialize<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Error> {
+    serde_json::from_slice(body).map_err(|source| Error::Answer { source })
+}
+
 /// Prints the table of [`Output::page`].
 fn print_page(page: &Value, columns: &[Column]) -> Result<(), Failure> {
     let page = Page::<Value>::deserialize(page).map_err(|source| Error::Answer { source })?;
@@ -152,10 +202,19 @@ fn print_page(page: &Value, columns: &[Column]) -> Result<(), Failure> {
     Ok(())
 }
 
+fn print_views<T>(items: &[T], columns: &[ColumnOf<T>]) -> Result<(), Failure> {
+    let rows = items.iter().map(|item| single_line(columns.iter().map(|(_, text)| text(item))));
+    print(table(columns.iter().map(|(title, _)| *title), rows).as_bytes())
+}
+
 /// Prints the table of [`Output::item`].
 pub(crate) fn print_item(item: &Value, columns: &[Column]) -> Result<(), Failure> {
-    let lines = columns.iter().map(|(title, pointer)| [(*title).to_owned(), cell(item.pointer(pointer))]);
-    let lines = lines.filter(|[_, text]| !text.is_empty()).map(Vec::from);
+    print_fields(columns.iter().map(|(title, pointer)| (*title, cell(item.pointer(pointer)))))
+}
+
+/// Prints a line for each field that has a text.
+fn print_fields<'a>(fields: impl Iterator<Item = (&'a str, String)>) -> Result<(), Failure> {
+    let lines = fields.filter(|(_, text)| !text.is_empty()).map(|(title, text)| vec![title.to_owned(), text]);
     print(table([], lines).as_bytes())
 }
 
@@ -206,10 +265,14 @@ fn table<'a>(
     table.trim_fmt()
 }
 
-/// An item of a list on one line. A line break in a value becomes a space: what follows it would look like
-/// another item.
 fn row(item: &Value, columns: &[Column]) -> Vec<String> {
-    columns.iter().map(|(_, pointer)| cell(item.pointer(pointer)).replace('\n', " ")).collect()
+    single_line(columns.iter().map(|(_, pointer)| cell(item.pointer(pointer))))
+}
+
+/// An item of a list on one line. A line break in a cell becomes a space: what follows it would look like
+/// another item.
+fn single_line(cells: impl Iterator<Item = String>) -> Vec<String> {
+    cells.map(|text| text.replace('\n', " ")).collect()
 }
 
 /// A value as a table shows it.

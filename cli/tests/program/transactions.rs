@@ -6,6 +6,7 @@ use std::process::{Output, Stdio};
 use anyhow::ensure;
 use axum::routing::get;
 use axum::{Json, Router};
+use hub_types::cluster::ClusterView;
 use serde_json::{Value, json};
 
 /// Runs a command against a hub with paused transactions. `standstill` is what that hub says of its restore.
@@ -13,7 +14,7 @@ async fn transactions(arguments: &[&str], standstill: Value) -> anyhow::Result<O
     let pause = json!({"by": "restore", "since": "2026-12-20T05:38:44.059Z"});
     let page = json!({"items": [], "next_cursor": null, "pause": pause});
     let begun = json!({"id": "00000000-0001-8000-8000-000000000001", "outcome": "committed"});
-    let cluster = json!({"node_id": 1, "groups": {}, "standstill": standstill});
+    let cluster = ClusterView { standstill: serde_json::from_value(standstill)?, ..ClusterView::default() };
     let list = get(move || async move { Json(page) }).post(move || async move { Json(begun) });
     let routes = Router::new()
         .route("/api/v1/transactions", list)

@@ -10,11 +10,6 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub use view::{
-    ClusterView, DrainView, GroupView, GroupsView, NodeView, QuorumView, ResumeView, StandstillView,
-    TransferView, UpgradeView,
-};
-
 use crate::hub::Hub;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {

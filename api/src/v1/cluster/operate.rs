@@ -12,13 +12,13 @@ use hub_core::control::{Command, Formats};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{ClusterError, Group};
-use hub_types::cluster::{DrainInput, TransferInput};
+use hub_types::cluster::{DrainInput, DrainView, ResumeView, TransferInput, TransferView, UpgradeView};
 use hub_types::enums;
 
-use super::view::{DrainView, ResumeView, TransferView, UpgradeView};
+use super::view::finished_upgrade_view;
 use crate::extract::{Params, has_no_body, read_body, reject_preconditions, reject_untyped_body};
 use crate::hub::Hub;
-use crate::json::{self, Reader};
+use crate::json;
 use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
 use crate::v1::consumer::shorten_leases;
@@ -117,7 +117,7 @@ pub(super) async fn transfer(
     };
     let leader = change.audited(&hub, "cluster.transfer_leader", group.as_str(), work).await?;
     change.log_change();
-    Ok(Json(TransferView { group: group.as_str(), leader: leader.0 }))
+    Ok(Json(TransferView { group: group.as_str().to_owned(), leader: leader.0 }))
 }
 
 /// Remove a node
@@ -232,7 +232,7 @@ pub(super) async fn finish(
         let work = change.propose(&hub, Command::FinishUpgrade(newest), deadline);
         change.audited(&hub, "cluster.finish_upgrade", "cluster", work).await?;
     }
-    Ok(Json(UpgradeView::finished(newest.max(state.formats))))
+    Ok(Json(finished_upgrade_view(newest.max(state.formats))))
 }
 
 fn unfinished<T>() -> Result<T, ClusterError> {
@@ -254,17 +254,12 @@ async fn requested_node(
         return Ok(hub.cluster.node_id());
     }
     let body = read_body(hub, &change.headers, body, MAX_BODY, false).await?;
-    let DrainInput { node_id } = json::read_valid(body.or_empty_object(), |reader| DrainInput {
-        node_id: reader.number("node_id", 0, u64::MAX),
-    })?;
+    let DrainInput { node_id } = json::deserialize(body.or_empty_object())?;
     Ok(node_id.map_or_else(|| hub.cluster.node_id(), NodeId))
 }
 
 fn read_transfer(body: &[u8]) -> Result<(Group, Option<NodeId>), Problem> {
-    let TransferInput { group, to } = json::read_valid(body, |reader| TransferInput {
-        group: reader.required("group", Reader::parsed).unwrap_or(enums::Group::Control),
-        to: reader.number("to", 0, u64::MAX),
-    })?;
+    let TransferInput { group, to } = json::deserialize(body)?;
 
     let group = match group {
         enums::Group::Control => Group::Control,

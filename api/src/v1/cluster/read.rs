@@ -7,8 +7,9 @@ use axum::extract::State;
 use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::id::NodeId;
+use hub_types::cluster::{ClusterView, QuorumView};
 
-use super::view::{ClusterView, QuorumView};
+use super::view::cluster_view;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::problem::Problem;
@@ -38,9 +39,8 @@ pub(super) async fn status(
         own.troubles = hub.cluster.readiness().troubles();
     }
 
-    let mut view = ClusterView::from(cluster);
-    view.upgrade.restricted_subscriptions = hub.view.current().subscriptions_restricted_by_upgrade();
-    Ok(Json(view))
+    let restricted = hub.view.current().subscriptions_restricted_by_upgrade();
+    Ok(Json(cluster_view(cluster, restricted)))
 }
 
 /// Check whether a node can be stopped

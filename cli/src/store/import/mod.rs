@@ -15,16 +15,16 @@ use hub_node::config::file_name;
 use hub_storage::postgres::{LegacyCursor, LegacyDatabase, LegacyError, SetupError};
 use importer::Importer;
 use journal::Journal;
-use message_hub_client::{Call, Client, source};
+use message_hub_client::{Client, source};
 use report::Report;
 use secrecy::{ExposeSecret as _, SecretString};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::json;
 use uuid::Uuid;
 
 use super::progress::Progress;
 use crate::args::ClientArgs;
-use crate::{Failure, Output, arg_parsers, output, token};
+use crate::{Failure, Output, arg_parsers, cluster, output, token};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -123,17 +123,7 @@ async fn import_all(mut cursor: LegacyCursor, importer: &mut Importer) -> Result
 
 /// The cluster's id, and how long it remembers an idempotency key.
 async fn describe_cluster(client: &Client) -> Result<(Uuid, Duration), Failure> {
-    #[derive(Deserialize)]
-    struct Cluster {
-        cluster_id: Option<Uuid>,
-        store: Option<Store>,
-    }
-    #[derive(Deserialize)]
-    struct Store {
-        key_retention_seconds: u64,
-    }
-
-    let cluster: Cluster = client.send(Call::get("/api/v1/cluster")).await?.json()?;
+    let cluster = cluster::read(client).await?;
     let id = cluster.cluster_id.context("the cluster has not formed yet").map_err(Failure::failed)?;
     Ok((
         id,
