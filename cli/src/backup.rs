@@ -158,7 +158,6 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 fn backup_call(without_history: bool) -> Call {
-    // Nodes before version 0.4 refuse the parameter.
     let query = if without_history { "?without_history=true" } else { "" };
     Call::get(format!("{BACKUP_PATH}{query}"))
 }

@@ -5,9 +5,8 @@ use serde::Deserialize;
 
 use crate::output;
 
-/// A part of its backlog. Version 0.3 names only the depth.
-#[derive(Default, Deserialize)]
-#[serde(default)]
+/// A part of its backlog.
+#[derive(Deserialize)]
 pub(crate) struct NameUse {
     pub(crate) depth: usize,
     pub(crate) open_sagas: usize,

@@ -18,7 +18,7 @@ use super::arg_parsers::{json_text, one_of};
 use super::args::ClientArgs;
 use super::messages::{PageArgs, erase_one, with_wait};
 use super::output::Column;
-use super::pages::{read_all, read_at_least};
+use super::pages::read_all;
 use super::{Exit, Failure, Output, completers, definition, output, time_args};
 
 const BASE: &str = "/api/v1/sagas";
@@ -146,7 +146,7 @@ enum Command {
         /// Only those in this state. ended: completed or compensated.
         #[arg(long, value_parser = ["running", "compensating", "stuck", "ended", "completed", "compensated"])]
         status: Option<String>,
-        /// Only those with this key, whether open or ended. If none has it, those with this idempotency key.
+        /// Only those with this key, whether open or ended.
         #[arg(long, value_name = "KEY", conflicts_with = "idempotency_key")]
         key: Option<String>,
         /// Only those that were started with this idempotency key, whether open or ended.
@@ -338,14 +338,18 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         Command::List { status, key, idempotency_key, sender, waiting, owner, page } => {
             let is_ended = status.as_deref().is_some_and(|status| ENDED.contains(&status));
-            let (key_name, columns) = match &key {
-                Some(key) if is_saga_key(&client, key).await? => ("key", KEY_LIST),
-                _ => ("idempotency_key", if is_ended { ENDED_LIST } else { LIST }),
+            let columns = if key.is_some() {
+                KEY_LIST
+            } else if is_ended {
+                ENDED_LIST
+            } else {
+                LIST
             };
 
             let filters = [
                 ("status", status),
-                (key_name, key.or(idempotency_key)),
+                ("key", key),
+                ("idempotency_key", idempotency_key),
                 ("sender_service", sender.map(|sender| sender.to_string())),
                 ("waiting", waiting.then(|| true.to_string())),
                 ("owner", owner),
@@ -393,18 +397,6 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             .json(json!(SagaResolveInput { outcome, note, step }).to_string()),
     };
     show(output, &client.send(call).await?)
-}
-
-/// Before version 0.6, `--key` was short for `--idempotency-key`, and a hub of that time refuses the filter.
-async fn is_saga_key(client: &Client, key: &str) -> Result<bool, Error> {
-    let mut path = format!("{BASE}?limit=1");
-    push_query(&mut path, "key", key);
-
-    match read_at_least::<Value>(client, &path, 1).await {
-        Ok((sagas, _)) => Ok(!sagas.is_empty()),
-        Err(Error::Refused(problem)) if problem.code == code::BAD_REQUEST.to_string() => Ok(false),
-        Err(error) => Err(error),
-    }
 }
 
 async fn retry_at_service(

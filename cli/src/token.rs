@@ -96,9 +96,7 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
 fn normalize_key(text: &str) -> SecretString {
     let key = parse::keys(text).first().copied().unwrap_or_else(|| parse::value(text));
     if key != text {
-        output::note(
-            "the key is used without the blanks, quotes and marks around it; nodes older than 0.2 need it as written",
-        );
+        output::note("the key is used without the blanks, quotes and marks around it");
     }
     key.into()
 }

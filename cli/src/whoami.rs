@@ -62,9 +62,6 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 
     if let Some(reason) = session["no_grant_reason"].as_str() {
         output::note(reason);
-    } else if session.get("identity").is_some() && session.get("grants").is_none() {
-        // A node of version 0.5 gives no reason.
-        output::note("no entry of auth.grants names this subject or one of its groups, so it may do nothing");
     } else if session["needs_token"] == false {
         output::note("this hub needs no token");
     }

@@ -66,10 +66,8 @@ struct Preview {
     matched: u64,
     more: bool,
     newest: Vec<MessageView<'static>>,
-    // Nodes of version 0.2 send neither.
-    #[serde(default)]
     excluded: Vec<Exclusion>,
-    cutoff: Option<Timestamp>,
+    cutoff: Timestamp,
     history_since: Option<String>,
     #[serde(default)]
     sagas: u64,
@@ -190,7 +188,7 @@ pub(crate) async fn run(
         JobKind::DeadLetters => &mut input.filter.died_before,
         JobKind::Messages => &mut input.filter.created_before,
     };
-    *before = preview.cutoff.or(*before);
+    *before = Some(preview.cutoff);
 
     follow::begin(client, output, kind, kind.call(&input)).await
 }
@@ -247,7 +245,7 @@ mod tests {
         let describe = |matched, more| {
             Preview {
                 excluded: Vec::new(),
-                cutoff: None,
+                cutoff: Timestamp::EPOCH,
                 history_since: None,
                 sagas: 0,
                 out_of_order: 0,

@@ -109,9 +109,7 @@ impl Reporter {
     }
 
     pub(crate) async fn report_stop(&self) {
-        if let Err(error) = self.send(true).await
-            && !is_unsupported(&error)
-        {
+        if let Err(error) = self.send(true).await {
             warn("the hub has not heard of this stop, and may show this process as silent", &error);
         }
     }
@@ -120,7 +118,7 @@ impl Reporter {
         if error.problem().is_some_and(|problem| problem.status == 401) {
             self.is_token_refused.store(true, Ordering::Relaxed);
         }
-        if failures == FAILURES_BEFORE_WARNING && !is_unsupported(error) {
+        if failures == FAILURES_BEFORE_WARNING {
             warn("the hub takes no reports, so it cannot show whether this process works", error);
         }
     }
@@ -141,11 +139,6 @@ impl Reporter {
         self.refusals.0.lock().count -= count;
         response.json()
     }
-}
-
-/// Version 0.4 does not have the route.
-fn is_unsupported(error: &Error) -> bool {
-    error.problem().is_some_and(|problem| problem.status == 404)
 }
 
 fn warn(consequence: &str, error: &Error) {

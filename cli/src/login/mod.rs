@@ -108,7 +108,7 @@ pub(crate) fn remedy() -> Option<String> {
 async fn sign_on_address(client: &Client) -> Result<Url, Failure> {
     let LoginEndpoint { origin } = match client.send(Call::get(PATH)).await {
         Err(error) if error.problem().is_some_and(|problem| problem.status == 404) => {
-            let text = "this hub has no single sign-on for the command line: it needs version 0.6, the console, and the \
+            let text = "this hub has no single sign-on for the command line: it needs the console and the \
                         settings [ui.sso]";
             return Err(Failure::failed(anyhow!(text)));
         }

@@ -2,7 +2,7 @@
 
 use hub_core::id::{MessageId, ServiceName};
 use message_hub_client::{
-    Call, Client, Error, JobAction, JobFilter, MessageStatus, MessageView, ResendError, ResendKind,
+    Call, Client, JobAction, JobFilter, MessageStatus, MessageView, ResendError, ResendKind,
 };
 
 use super::show_accepted;
@@ -68,14 +68,9 @@ impl Resend {
         }
         let request = message.to_input(ResendKind::Unchanged).map_err(Failure::failed)?;
         let body = serde_json::to_string(&request).map_err(Failure::failed)?;
-        let send =
-            |path: String| client.send(Call::post(path).json(body.clone()).key(self.idempotency_key.clone()));
+        let call = Call::post(format!("/api/v1/messages?resends={id}")).json(body).key(self.idempotency_key);
 
-        let mut response = send(format!("/api/v1/messages?resends={id}")).await;
-        if message.schedule.is_none() && response.as_ref().is_err_and(is_from_older_node) {
-            response = send("/api/v1/messages".to_owned()).await;
-        }
-        match response {
+        match client.send(call).await {
             Ok(response) => show_accepted(output, &response),
             Err(error) if message.copies.is_some() => {
                 Err(unregistered::publication_failure(&message.target_service, error))
@@ -92,12 +87,6 @@ async fn note_if_topic(client: &Client, name: &ServiceName) {
              --since 24h"
         ));
     }
-}
-
-/// Nodes before 0.4 refuse the parameter `resends`.
-fn is_from_older_node(error: &Error) -> bool {
-    let detail = error.problem().and_then(|problem| problem.detail.as_deref());
-    detail.is_some_and(|detail| detail.contains("`resends` is not a known parameter"))
 }
 
 /// The way out for a dead letter that has expired, which `dead-letters replay` refuses.

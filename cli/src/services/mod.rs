@@ -53,7 +53,6 @@ enum Command {
     /// Show a service and its instances.
     Get(Name),
     /// Remove a service, or one instance of it.
-    #[command(aliases = ["remove", "delete"])]
     Deregister(deregister::Deregister),
     /// Change the limits on deliveries to a service; they override those of registrations and manifests.
     Limit(limit::Limit),
@@ -477,8 +476,7 @@ mod tests {
                 "DELETE /api/v1/services/a?drain=true&force=true",
             ),
             (vec!["deregister", "a", "--instance", "i-1"], "DELETE /api/v1/services/a/instances/i-1"),
-            (vec!["remove", "a", "--yes"], "DELETE /api/v1/services/a"),
-            (vec!["delete", "a"], "DELETE /api/v1/services/a"),
+            (vec!["deregister", "a", "--yes"], "DELETE /api/v1/services/a"),
             (vec!["unset", "a", "tags"], "PATCH /api/v1/services/a"),
             (vec!["pause", "a"], "PUT /api/v1/services/a/pause"),
             (vec!["retry", "a"], "POST /api/v1/services/a/retry"),

@@ -28,9 +28,6 @@ const ITEM: &[Column] = &[
 /// How long to wait for the state of a service that took the test message.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Extra columns for scripts: earlier versions printed them.
-const SCRIPT_COLUMNS: &[Column] = &[("message", "/message_id"), ("status", "/status")];
-
 #[derive(Deserialize)]
 struct TestResult {
     message_id: MessageId,
@@ -85,8 +82,7 @@ pub(super) async fn show(
     service: &ServiceName,
     response: &Answer,
 ) -> Result<(), Failure> {
-    let script_columns: &[Column] = if output.is_on_screen() { &[] } else { SCRIPT_COLUMNS };
-    output.item(&response.body, &[script_columns, ITEM].concat())?;
+    output.item(&response.body, ITEM)?;
     let result: TestResult = response.json()?;
     if output.is_table() {
         let is_paused = result.status == Status::Delivered && is_paused(client, service).await;

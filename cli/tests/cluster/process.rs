@@ -15,6 +15,7 @@ use anyhow::{Context, ensure};
 use hub_core::access::Scope;
 use hub_devtools::token::Claims;
 use hub_test_servers::ClosedPort;
+use hub_types::cluster::ClusterView;
 use rustix::process::{Pid, Signal, kill_process};
 use secrecy::ExposeSecret as _;
 use serde_json::Value;
@@ -195,7 +196,8 @@ fn a_context_on_the_command_line_gets_no_token_of_another_cluster() -> anyhow::R
 #[test]
 fn a_node_that_is_down_does_not_hide_the_cluster() -> anyhow::Result<()> {
     let down = ClosedPort::reserve()?;
-    let cluster = ("200 OK", r#"{"node_id":7,"groups":{}}"#);
+    let cluster = serde_json::to_string(&ClusterView { node_id: 7, ..ClusterView::default() })?;
+    let cluster = ("200 OK", &*cluster.leak());
     let (url, requests) = mock_hub(vec![
         cluster,
         cluster,
@@ -214,7 +216,7 @@ fn a_node_that_is_down_does_not_hide_the_cluster() -> anyhow::Result<()> {
 #[test]
 fn the_address_of_another_program_is_not_taken_for_a_hub() -> anyhow::Result<()> {
     for (words, status, body, expected) in [
-        ("cluster status", "200 OK", "{}", "did not answer like a Message Hub: missing field `node_id`"),
+        ("cluster status", "200 OK", "{}", "did not answer like a Message Hub: missing field `generation`"),
         ("cluster members", "200 OK", "{}", "did not answer like a Message Hub"),
         ("overview", "200 OK", "{}", "did not answer like a Message Hub"),
         ("services list", "200 OK", "<!doctype html>", "did not answer like a Message Hub"),
@@ -281,8 +283,8 @@ fn scripts_find_on_standard_output_what_has_changed() -> anyhow::Result<()> {
         ("breakers reset stock", r#"{"service":"stock","state":"closed"}"#, "state closed"),
         (
             "services test stock",
-            r#"{"message_id":"019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10","status":"delivered"}"#,
-            "status delivered",
+            r#"{"message_id":"019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10","status":"delivered","attempt":{"outcome":"delivered"}}"#,
+            "outcome delivered",
         ),
     ];
     let _answers =

@@ -11,7 +11,6 @@ mod error;
 mod messages;
 mod options;
 mod problem;
-mod registration;
 pub mod source;
 mod transaction;
 
@@ -43,8 +42,10 @@ pub use hub_types::message_input::{CheckInput, MessageInput};
 pub use hub_types::relay::{RelayReportInput, RelayReportView};
 pub use hub_types::resend::{ResendError, ResendKind};
 pub use hub_types::resolve::{ResolveInput, SagaResolveInput};
-pub use hub_types::service::{InstanceInput, MaintenanceInput, SecretInput};
-pub use hub_types::service_settings::{Headers, TransactionsInput};
+pub use hub_types::service::{InstanceInput, MaintenanceInput, RegistrationInput, SecretInput};
+pub use hub_types::service_settings::{
+    DeliveryInput, Headers, HealthCheckInput, RetryInput, ServiceSettings, TransactionsInput,
+};
 pub use hub_types::time::Timestamp;
 pub use hub_types::topic::{
     BackfillPreview, BackfillView, SubscribeInput, SubscriptionInput, SubscriptionView, TopicInput,
@@ -53,5 +54,4 @@ pub use hub_types::topic::{
 pub use messages::{MessageError, Messages};
 pub use options::Options;
 pub use problem::{FieldProblem, Problem, VoteProblem};
-pub use registration::{DeliveryInput, HealthCheckInput, RegistrationInput, RetryInput};
 pub use transaction::{NewParticipant, NewTransaction, TRANSACTIONS};

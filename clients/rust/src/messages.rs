@@ -107,7 +107,7 @@ impl Messages<'_> {
     }
 
     /// Like [`ack`](Self::ack), and names the attempt that did the work. If a later one holds the message,
-    /// its ordering key waits for that. Needs a hub of version 0.4.
+    /// its ordering key waits for that.
     pub async fn ack_attempt(
         self,
         id: MessageId,
@@ -123,9 +123,8 @@ impl Messages<'_> {
         Ok(self.client.send(post(format!("{MESSAGES}/{id}/nack"), input)?).await?.json()?)
     }
 
-    /// Returns a leased message for later, without using a retry. A hub before version 0.6 uses one.
+    /// Returns a leased message for later, without using a retry.
     pub async fn snooze(self, id: MessageId, input: &SnoozeInput) -> Result<LeaseView, MessageError> {
-        let path = format!("{MESSAGES}/{id}/nack");
         let body = NackBody {
             attempt: input.attempt,
             delay_seconds: Some(input.delay_seconds),
@@ -133,15 +132,7 @@ impl Messages<'_> {
             snooze: true,
             reason: input.reason.clone(),
         };
-
-        let response = match self.client.send(post(path.clone(), &body)?).await {
-            // An older node does not know the field.
-            Err(error) if refuses_field(&error, "/snooze") => {
-                self.client.send(post(path, &NackBody { snooze: false, ..body })?).await?
-            }
-            result => result?,
-        };
-        Ok(response.json()?)
+        Ok(self.client.send(post(format!("{MESSAGES}/{id}/nack"), &body)?).await?.json()?)
     }
 
     /// Extends a lease.
@@ -171,10 +162,6 @@ impl From<SendResponse> for AcceptedView {
             accepted
         }
     }
-}
-
-fn refuses_field(error: &Error, pointer: &str) -> bool {
-    error.problem().is_some_and(|problem| problem.errors.iter().any(|field| field.pointer == pointer))
 }
 
 fn post(path: String, body: &impl Serialize) -> serde_json::Result<Call> {

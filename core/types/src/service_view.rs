@@ -54,7 +54,7 @@ pub struct ServiceView {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
     /// Who has set each setting, such as `retry.max_retries`: `registration`, `manifest` or `operator`. Any
-    /// other has its default, or was set before version 0.6. Absent until the upgrade to 0.6 is finished.
+    /// other has its default, or was set before version 0.6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owners: Option<BTreeMap<String, String>>,
     /// By owner: the values that another owner overrides, in the form of a registration's settings. They
@@ -234,10 +234,6 @@ pub struct ServicePage {
     /// The `delivery.max_concurrency` of a registration that names none.
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub default_max_concurrency: u16,
-    /// Whether settings have owners, which they do once the upgrade to 0.6 is finished.
-    #[serde(default)]
-    #[cfg_attr(feature = "openapi", schema(required = false))]
-    pub records_owners: bool,
     /// Where the next page starts; null at the end.
     #[cfg_attr(feature = "openapi", schema(required = true))]
     pub next_cursor: Option<String>,
