@@ -3,20 +3,9 @@
 
 use hub_core::{job, outlier, port, saga, schedule, transaction};
 pub use hub_types::enums::*;
+use strum::VariantNames;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
-
-/// The names of all variants of a type. It does not compile if one is left out.
-macro_rules! all {
-    ($type:ty: $($variant:ident),+) => {{
-        const fn complete(value: $type) {
-            match value { $(<$type>::$variant => {})+ }
-        }
-        const _: fn($type) = complete;
-        const VALUES: &[&str] = &[$(<$type>::$variant.as_str()),+];
-        VALUES
-    }};
-}
 
 /// Declares a schema for each set of words. `hub_core` knows nothing of the document, so its enums cannot
 /// derive one.
@@ -42,17 +31,16 @@ fn string_enum(doc: &str, words: &[&str]) -> RefOr<Schema> {
 
 schemas! {
     /// The state of a job.
-    JobStatus = all!(job::Status: Running, Waiting, Stopping, Stopped, Finished);
+    JobStatus = job::Status::VARIANTS;
 
     /// The limit of a backlog.
     BacklogBound = &["count", "bytes", "age", "scheduled"];
 
     /// The state of a transaction.
-    TransactionStatus =
-        all!(transaction::Status: Active, Preparing, Prepared, Committing, Committed, Aborting, Aborted);
+    TransactionStatus = transaction::Status::VARIANTS;
 
     /// The decision on a transaction.
-    TransactionOutcome = all!(transaction::Outcome: Committed, Aborted);
+    TransactionOutcome = transaction::Outcome::VARIANTS;
 
     /// What is known about the outcome of a request that failed.
     RequestOutcome = &["unknown", "committed", "aborted"];
@@ -71,13 +59,13 @@ schemas! {
     BranchState = &["open", "done", "stuck", "heuristic", "resolved"];
 
     /// What a participant is asked to do.
-    ParticipantPhase = all!(transaction::Call: Prepare, Commit, Abort);
+    ParticipantPhase = transaction::Call::VARIANTS;
 
     /// What a participant has done.
-    ParticipantState = all!(transaction::BranchState: Working, Prepared, ReadOnly, Committed, Aborted);
+    ParticipantState = transaction::BranchState::VARIANTS;
 
     /// The state of a saga.
-    SagaStatus = all!(saga::Status: Running, Compensating, Stuck, Completed, Compensated);
+    SagaStatus = saga::Status::VARIANTS;
 
     /// The state of a saga that has not ended.
     OpenSagaStatus = &["running", "compensating", "stuck"];
@@ -86,35 +74,35 @@ schemas! {
     SagaStatusFilter = &["running", "compensating", "stuck", "completed", "compensated", "ended"];
 
     /// Why a saga compensates.
-    SagaCause = all!(saga::Cause: Rejected, Failed, Timeout, Aborted);
+    SagaCause = saga::Cause::VARIANTS;
 
     /// Why a saga needs an operator.
-    SagaStuckReason = all!(saga::StuckReason: PivotUnknown, ActionFailed, CompensationFailed, Restored);
+    SagaStuckReason = saga::StuckReason::VARIANTS;
 
     /// The state of a saga's step.
     SagaStepStatus =
         &["pending", "running", "waiting", "done", "rejected", "failed", "compensating", "compensated", "stuck", "skipped"];
 
     /// How a saga's message has ended. `not_sent`: it never arrived. `failed`: it may have.
-    SagaMessageOutcome = all!(saga::Outcome: Delivered, Rejected, NotSent, Failed);
+    SagaMessageOutcome = saga::Outcome::VARIANTS;
 
     /// What happens if a run is due while the last message is open.
-    OverlapPolicy = all!(schedule::Overlap: Allow, Skip);
+    OverlapPolicy = schedule::Overlap::VARIANTS;
 
     /// Which of the missed runs is sent.
-    CatchUpPolicy = all!(schedule::CatchUp: Last, None);
+    CatchUpPolicy = schedule::CatchUp::VARIANTS;
 
     /// Why a run was left out.
-    SkipReason = all!(schedule::SkipReason: Overlap, Missed, Denied);
+    SkipReason = schedule::SkipReason::VARIANTS;
 
     /// The result of a check.
-    CheckStatus = all!(port::CheckStatus: Ok, Degraded, Failing);
+    CheckStatus = port::CheckStatus::VARIANTS;
 
     /// Why an instance gets no calls for a while.
-    RestReason = all!(outlier::CooldownCause: Throttled, HubFault);
+    RestReason = outlier::CooldownCause::VARIANTS;
 
     /// The role of a node.
-    NodeRole = all!(port::Role: Voter, Learner);
+    NodeRole = port::Role::VARIANTS;
 
     /// How a node treats encryption between nodes.
     Encryption = &["off", "allow", "require"];
@@ -131,18 +119,15 @@ mod tests {
 
     #[test]
     fn the_shared_enums_have_the_words_of_the_core() {
-        assert_eq!(MessageStatus::WORDS, message::Status::ALL.map(message::Status::as_str));
-        assert_eq!(DeadReason::WORDS, delivery::DeadReason::ALL.map(delivery::DeadReason::as_str));
-        assert_eq!(Group::WORDS, port::Group::ALL.map(port::Group::as_str));
-        assert_eq!(KeyOrdering::WORDS, all!(registry::KeyOrdering: SkipDeadLetters, Strict));
-        assert_eq!(BodyFormat::WORDS, all!(registry::BodyFormat: Envelope, Content));
-        assert_eq!(KeyForm::WORDS, all!(registry::KeyFormat: Bare, Quoted));
-        assert_eq!(ServiceMode::WORDS, all!(registry::DeliveryMode: Push, Pull, Topic));
-        assert_eq!(PauseReason::WORDS, all!(registry::PauseCause: Asked, Gone));
-        assert_eq!(JobAction::WORDS, all!(job::Action: Replay, Discard, Cancel, Resend, Erase, Backfill));
-        assert_eq!(
-            AttemptOutcome::WORDS,
-            all!(delivery::AttemptOutcome: Delivered, Failed, Rejected, NotSent, NoAnswer, HubFault)
-        );
+        assert_eq!(MessageStatus::WORDS, message::Status::VARIANTS);
+        assert_eq!(DeadReason::WORDS, delivery::DeadReason::VARIANTS);
+        assert_eq!(Group::WORDS, port::Group::VARIANTS);
+        assert_eq!(KeyOrdering::WORDS, registry::KeyOrdering::VARIANTS);
+        assert_eq!(BodyFormat::WORDS, registry::BodyFormat::VARIANTS);
+        assert_eq!(KeyForm::WORDS, registry::KeyFormat::VARIANTS);
+        assert_eq!(ServiceMode::WORDS, registry::DeliveryMode::VARIANTS);
+        assert_eq!(PauseReason::WORDS, registry::PauseCause::VARIANTS);
+        assert_eq!(JobAction::WORDS, job::Action::VARIANTS);
+        assert_eq!(AttemptOutcome::WORDS, delivery::AttemptOutcome::VARIANTS);
     }
 }

@@ -11,6 +11,7 @@ use hub_core::audit::{Filter, Record};
 use hub_core::port::Consistency;
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -30,33 +31,29 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
 }
 
 /// One action by an operator.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub struct AuditView {
     /// Its id.
     #[schema(value_type = String, format = "uuid")]
     pub id: Uuid,
     /// When it happened.
-    #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
     /// Who: the subject of the token. For a named issuer: `ISSUER#SUB`, and the person's address or name.
-    #[schema(value_type = String)]
     pub actor: Arc<str>,
     /// The part of `actor` that never changes: the subject, or `ISSUER#SUB`.
     #[schema(required = false)]
     pub actor_id: String,
     /// The address or name in `actor`, if it has one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub actor_name: Option<String>,
     /// The action.
-    #[schema(value_type = String, example = "breaker.force_open")]
+    #[schema(example = "breaker.force_open")]
     pub action: Arc<str>,
     /// The affected service, message or node.
-    #[schema(value_type = String, example = "inventory")]
+    #[schema(example = "inventory")]
     pub target: Arc<str>,
     /// Why, in the operator's words. For `access.rule`, `erasure.end`, `job.start` and `job.end`: the rule,
     /// the filter or the counts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub reason: Option<Arc<str>>,
 }
 

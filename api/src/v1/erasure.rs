@@ -16,6 +16,7 @@ use hub_core::port::{Consistency, StoreError};
 use hub_core::saga::Refused;
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -34,21 +35,19 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
 }
 
 /// What an erasure has done.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 struct ErasureView {
     /// The messages whose content is gone, since this call or earlier.
     #[schema(value_type = Vec<String>)]
     erased: Vec<MessageId>,
     /// The saga whose contents and replies are gone.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = "uuid")]
     saga_id: Option<SagaId>,
     /// The messages that keep their content. Repeat the call once they have ended.
     skipped: Vec<SkippedMessageView>,
     /// Set if the search for resends has stopped at this time. Later ones keep their content: erase them with
     /// a job.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     resends_searched_to: Option<Timestamp>,
 }
 

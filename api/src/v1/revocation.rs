@@ -16,6 +16,7 @@ use hub_core::error::{FieldError, code};
 use hub_core::time::Timestamp;
 use hub_types::access::RevocationInput;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -70,25 +71,21 @@ fn claim_value(pointer: &str, text: &str) -> Result<Arc<str>, FieldError> {
 }
 
 /// A revocation.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 struct RevocationView<'a> {
     /// The `jti` of the revoked token.
-    #[serde(skip_serializing_if = "Option::is_none")]
     token_id: Option<&'a str>,
     /// The subject whose earlier tokens are revoked.
-    #[serde(skip_serializing_if = "Option::is_none")]
     subject: Option<&'a str>,
     /// When.
-    #[schema(value_type = String, format = DateTime)]
     revoked_at: Timestamp,
     /// By whom.
     by: &'a str,
     /// Why.
-    #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
     /// Only when it is made: why it may revoke nothing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
     warnings: Vec<String>,
 }
 

@@ -14,6 +14,7 @@ use hub_core::error::code;
 use hub_core::id::ServiceName;
 use serde::Serialize;
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -31,61 +32,51 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
 }
 
 /// Who calls, and what they may do.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct SessionView {
     /// The subject that owns the caller's idempotency keys, transactions and sagas.
     subject: String,
     /// For a token of a named issuer: that name, `#` and the `sub`. A revocation takes it as a subject.
-    #[serde(skip_serializing_if = "Option::is_none")]
     identity: Option<String>,
     /// The person's address or name, if that token has one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
     /// The groups in that token. The session of a person with many groups has only those with a grant.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
     groups: Vec<String>,
     /// The grants that its rights come from.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
     grants: Vec<GrantView>,
     /// Patterns of the services and topics that the caller manages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
     manages: Vec<String>,
     /// The service that the caller speaks for; absent if the subject names none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     service: Option<ServiceName>,
     /// The token's `jti`, by which it can be revoked.
-    #[serde(skip_serializing_if = "Option::is_none")]
     token_id: Option<String>,
     /// The token's scopes.
     scopes: Vec<&'static str>,
     /// Whether calls need a token. If they do not, everybody may do everything.
     needs_token: bool,
     /// Why no grant applies to a token of a named issuer.
-    #[serde(skip_serializing_if = "Option::is_none")]
     no_grant_reason: Option<String>,
     /// All claims of a token from an identity provider. A session has none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     claims: Option<Value>,
 }
 
 /// An entry of the setting `auth.grants`.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 struct GrantView {
     /// The name of the issuer.
     issuer: String,
     /// The `sub` that it is for.
-    #[serde(skip_serializing_if = "Option::is_none")]
     subject: Option<String>,
     /// The group that it is for.
-    #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
     /// The service that it lets the caller speak for.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     service: Option<ServiceName>,
     /// The scopes that it gives.

@@ -1,52 +1,62 @@
 //! Callers and their permissions.
 
 use std::collections::BTreeSet;
-use std::str::FromStr;
 use std::sync::Arc;
 
+use hub_types::enums::UnknownWord;
 use hub_types::pattern::matches_pattern;
 use serde::{Deserialize, Deserializer};
+use strum::{EnumString, IntoStaticStr, VariantNames};
 
 use super::{Actor, Grant, Identity};
 use crate::id::ServiceName;
 use crate::time::Timestamp;
 
 /// One permission.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EnumString, IntoStaticStr, VariantNames,
+)]
+#[strum(serialize_all = "snake_case", const_into_str)]
+#[strum(parse_err_ty = UnknownWord, parse_err_fn = UnknownWord::of::<Self>)]
 pub enum Scope {
     /// Send messages as the caller's own service.
+    #[strum(serialize = "messages:send")]
     MessagesSend,
     /// Read messages that the caller sent or is the target of.
+    #[strum(serialize = "messages:read")]
     MessagesRead,
     /// See the state of every message, but not its content.
+    #[strum(serialize = "messages:track")]
     MessagesTrack,
     /// Send as anyone, read and change every message.
+    #[strum(serialize = "messages:admin")]
     MessagesAdmin,
     /// Receive and acknowledge the messages of the caller's own service.
+    #[strum(serialize = "messages:receive")]
     MessagesReceive,
     /// Register and change the caller's own service.
+    #[strum(serialize = "services:register")]
     ServicesRegister,
     /// Read the registry.
+    #[strum(serialize = "services:read")]
     ServicesRead,
     /// Create topics, and delete those that the caller manages.
+    #[strum(serialize = "topics:manage")]
     TopicsManage,
     /// Subscribe the caller's own service to topics.
+    #[strum(serialize = "topics:subscribe")]
     TopicsSubscribe,
     /// Begin and join transactions.
     Transactions,
     /// Operate circuit breakers.
+    #[strum(serialize = "breakers:admin")]
     BreakersAdmin,
     /// Operate the cluster; register and change any service.
+    #[strum(serialize = "cluster:admin")]
     ClusterAdmin,
 }
 
-/// The text is not the name of a scope.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("is not a scope")]
-pub struct UnknownScope;
-
 impl Scope {
-    /// All scopes.
     pub const ALL: [Self; 12] = [
         Self::MessagesSend,
         Self::MessagesRead,
@@ -61,42 +71,22 @@ impl Scope {
         Self::BreakersAdmin,
         Self::ClusterAdmin,
     ];
-
-    /// The name used in a token's `scope`.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::MessagesSend => "messages:send",
-            Self::MessagesRead => "messages:read",
-            Self::MessagesTrack => "messages:track",
-            Self::MessagesAdmin => "messages:admin",
-            Self::MessagesReceive => "messages:receive",
-            Self::ServicesRegister => "services:register",
-            Self::ServicesRead => "services:read",
-            Self::TopicsManage => "topics:manage",
-            Self::TopicsSubscribe => "topics:subscribe",
-            Self::Transactions => "transactions",
-            Self::BreakersAdmin => "breakers:admin",
-            Self::ClusterAdmin => "cluster:admin",
-        }
-    }
 }
 
-impl FromStr for Scope {
-    type Err = UnknownScope;
-
-    fn from_str(text: &str) -> Result<Self, UnknownScope> {
-        Self::ALL.into_iter().find(|scope| scope.as_str() == text).ok_or(UnknownScope)
+impl Scope {
+    #[deprecated]
+    pub const fn as_str(self) -> &'static str {
+        self.into_str()
     }
 }
 
 impl<'de> Deserialize<'de> for Scope {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let word = String::deserialize(deserializer)?;
-        word.parse().map_err(|error| {
+        word.parse().map_err(|_| {
             serde::de::Error::custom(format!(
-                "{word:?} {error}; there are {}",
-                Self::ALL.map(Self::as_str).join(", ")
+                "{word:?} is not a scope; there are {}",
+                Self::VARIANTS.join(", ")
             ))
         })
     }
@@ -126,7 +116,6 @@ pub struct Principal {
     pub no_service_reason: Option<String>,
     /// Why no grant applies to a named issuer's token, and what helps.
     pub no_grant_reason: Option<String>,
-    /// The token's scopes.
     pub scopes: BTreeSet<Scope>,
     /// Patterns of the services and topics that it manages.
     pub manages: BTreeSet<String>,

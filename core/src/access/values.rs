@@ -1,14 +1,14 @@
 //! The fields of an access rule that have [owners](crate::ownership).
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
+use strum::Display;
 
 use super::RuleValues;
 use crate::ownership::{Fields, Resource};
 
 /// A field of [`RuleValues`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[strum(serialize_all = "snake_case")]
 pub enum RuleField {
     /// Who may send.
     Senders,
@@ -19,18 +19,7 @@ pub enum RuleField {
 }
 
 impl RuleField {
-    /// All fields.
     pub const ALL: [Self; 3] = [Self::Senders, Self::Subscribers, Self::Mode];
-}
-
-impl fmt::Display for RuleField {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Senders => "senders",
-            Self::Subscribers => "subscribers",
-            Self::Mode => "mode",
-        })
-    }
 }
 
 impl Fields for RuleValues {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 use super::transition::healthy_periods;
 use super::{BreakerVote, Config, Counts, Initiator, Transition, TransitionReason};
@@ -12,8 +13,9 @@ use crate::id::NodeId;
 use crate::time::Timestamp;
 
 /// The three states, without their data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum State {
     /// Deliveries go out.
     Closed,
@@ -24,20 +26,16 @@ pub enum State {
 }
 
 impl State {
-    /// The name used in interfaces and in SQL.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Closed => "closed",
-            Self::Open => "open",
-            Self::HalfOpen => "half_open",
-        }
+        self.into_str()
     }
 }
 
 /// What decides whether deliveries go out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Mode {
     /// The nodes' evidence.
     Auto,
@@ -50,21 +48,17 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// The name used in interfaces and in SQL.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Auto => "auto",
-            Self::ForcedOpen => "forced_open",
-            Self::ForcedClosed => "forced_closed",
-            Self::Observe => "observe",
-        }
-    }
-
     /// Whether an operator overrides the nodes' evidence.
     #[must_use]
     pub const fn is_forced(self) -> bool {
         matches!(self, Self::ForcedOpen | Self::ForcedClosed)
+    }
+}
+
+impl Mode {
+    #[deprecated]
+    pub const fn as_str(self) -> &'static str {
+        self.into_str()
     }
 }
 
@@ -142,7 +136,6 @@ pub struct Record {
     pub mode_until: Option<Timestamp>,
     /// Who set the mode.
     pub actor: Option<Arc<str>>,
-    /// Why.
     pub reason: Option<Arc<str>>,
     /// Settings from an operator; if `None`, those that the service registered with, or the cluster's
     /// defaults, apply.

@@ -34,6 +34,7 @@ pub use handler_time::HandlerTime;
 pub use limiter::{Limiter, Ticket};
 use serde::{Deserialize, Serialize};
 pub use shares::Shares;
+use strum::IntoStaticStr;
 
 use crate::delivery::{Evidence, TargetResponse, TransportError};
 
@@ -104,8 +105,9 @@ impl LoadSignal {
 
 /// The limit that keeps due messages of a service waiting. If nodes differ, the last one in this order is
 /// shown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Bottleneck {
     /// The adaptive limit, while it is still growing.
     SlowStart,
@@ -134,22 +136,8 @@ pub enum Bottleneck {
 }
 
 impl Bottleneck {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::SlowStart => "slow_start",
-            Self::Capacity => "capacity",
-            Self::Instances => "instances",
-            Self::Rejections => "rejections",
-            Self::Errors => "errors",
-            Self::Timeouts => "timeouts",
-            Self::MaxConcurrency => "max_concurrency",
-            Self::Rate => "rate",
-            Self::Slots => "slots",
-            Self::Bytes => "bytes",
-            Self::RetryAfter => "retry_after",
-            Self::Breaker => "breaker",
-        }
+        self.into_str()
     }
 }

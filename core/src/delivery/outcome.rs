@@ -1,11 +1,12 @@
 //! How an attempt ends, why it got no answer, and what each answer of the target means for the message and
 //! for the target's breaker.
 
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_types::enums::UnknownWord;
 use serde::{Deserialize, Serialize};
+use strum::{EnumString, IntoStaticStr, VariantNames};
 
 use super::unreadable::{Retry, RetryState, Unreadable};
 use super::{MAX_LEASE, RetryPolicy, Snooze};
@@ -17,8 +18,9 @@ const INVALID_SNOOZE_ERROR: &str =
     "the target answered with `Hub-Snooze`, which must be a whole number of seconds from 1 to 43200";
 
 /// How an attempt ended, for its row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr, VariantNames)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum AttemptOutcome {
     /// 2xx.
     Delivered,
@@ -46,18 +48,12 @@ impl AttemptOutcome {
     pub const fn has_arrived(self) -> bool {
         matches!(self, Self::Delivered | Self::Failed | Self::Rejected)
     }
+}
 
-    /// The name used in interfaces and in SQL.
-    #[must_use]
+impl AttemptOutcome {
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Delivered => "delivered",
-            Self::Failed => "failed",
-            Self::Rejected => "rejected",
-            Self::NotSent => "not_sent",
-            Self::NoAnswer => "no_answer",
-            Self::HubFault => "hub_fault",
-        }
+        self.into_str()
     }
 }
 
@@ -68,7 +64,6 @@ pub enum CertificateFault {
     UnknownIssuer,
     /// It is for another host.
     NameMismatch,
-    /// It has expired.
     Expired,
     /// It is not valid yet.
     NotYetValid,
@@ -79,7 +74,8 @@ pub enum CertificateFault {
 }
 
 /// Why no answer came.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum TransportError {
     /// The name does not resolve (the name server said so).
     NameNotFound,
@@ -87,22 +83,25 @@ pub enum TransportError {
     Connect,
     /// The connection was not made in time.
     ConnectTimeout,
-    /// TLS failed.
     Tls,
     /// TLS failed at the target's certificate.
+    #[strum(serialize = "tls")]
     Certificate(CertificateFault),
     /// The connection broke after the request had started to leave.
     Broken,
     /// No answer in time after the request had started to leave.
     Timeout,
     /// The hub's own fault: the guard refuses the address.
+    #[strum(serialize = "guarded")]
     Blocked,
     /// The hub's own fault: the name server is down, no file descriptors are left, or the hub is shutting
     /// down.
     Local,
     /// The hub's own fault: its proxy cannot be reached.
+    #[strum(serialize = "proxy")]
     ProxyUnreachable,
     /// The hub's own fault: its proxy refuses the login or the destination.
+    #[strum(serialize = "proxy")]
     ProxyRefused,
 }
 
@@ -111,22 +110,6 @@ impl TransportError {
     #[must_use]
     pub const fn is_hub_fault(self) -> bool {
         matches!(self, Self::Blocked | Self::Local | Self::ProxyUnreachable | Self::ProxyRefused)
-    }
-
-    /// A name from a fixed set, for labels and rows.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::NameNotFound => "name_not_found",
-            Self::Connect => "connect",
-            Self::ConnectTimeout => "connect_timeout",
-            Self::Tls | Self::Certificate(_) => "tls",
-            Self::Broken => "broken",
-            Self::Timeout => "timeout",
-            Self::Blocked => "guarded",
-            Self::Local => "local",
-            Self::ProxyUnreachable | Self::ProxyRefused => "proxy",
-        }
     }
 
     /// A readable description.
@@ -161,12 +144,18 @@ impl TransportError {
     }
 }
 
+impl TransportError {
+    #[deprecated]
+    pub const fn as_str(self) -> &'static str {
+        self.into_str()
+    }
+}
+
 /// What came back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TargetResponse {
     /// An HTTP answer.
     Http {
-        /// Its status code.
         status: u16,
         /// Its `Retry-After`, if any, from now.
         retry_after: Option<Duration>,
@@ -239,6 +228,9 @@ impl Recurrence {
 /// Why a message was given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(EnumString, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
+#[strum(parse_err_ty = UnknownWord, parse_err_fn = UnknownWord::of::<Self>)]
 pub enum DeadReason {
     /// The target answered 410.
     Gone,
@@ -257,7 +249,6 @@ pub enum DeadReason {
 }
 
 impl DeadReason {
-    /// All reasons.
     pub const ALL: [Self; 7] = [
         Self::Gone,
         Self::Rejected,
@@ -267,32 +258,12 @@ impl DeadReason {
         Self::BacklogFull,
         Self::AccessDenied,
     ];
-
-    /// The name used in interfaces and in SQL.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Gone => "gone",
-            Self::Rejected => "rejected",
-            Self::Exhausted => "exhausted",
-            Self::TooOld => "too_old",
-            Self::NoTarget => "no_target",
-            Self::BacklogFull => "backlog_full",
-            Self::AccessDenied => "access_denied",
-        }
-    }
 }
 
-/// The text is not the name of a reason.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("is not a reason")]
-pub struct UnknownReason;
-
-impl FromStr for DeadReason {
-    type Err = UnknownReason;
-
-    fn from_str(text: &str) -> Result<Self, UnknownReason> {
-        Self::ALL.into_iter().find(|reason| reason.as_str() == text).ok_or(UnknownReason)
+impl DeadReason {
+    #[deprecated]
+    pub const fn as_str(self) -> &'static str {
+        self.into_str()
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use hub_types::resend::RESENT_FROM;
 use serde::de::IgnoredAny;
+use strum::IntoStaticStr;
 
 use super::{Action, JobSpec};
 use crate::hold;
@@ -12,7 +13,8 @@ use crate::saga::Sagas;
 use crate::time::Timestamp;
 
 /// Why a job leaves a message alone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Exclusion {
     /// It was held, and is not known to have been released.
     Unreleased,
@@ -21,6 +23,7 @@ pub enum Exclusion {
     /// A saga has sent it.
     Saga,
     /// A saga waits for it.
+    #[strum(serialize = "saga")]
     SagaStep,
     /// It has an ordering key.
     Ordered,
@@ -103,25 +106,6 @@ impl Exclusion {
         matches!(self, Self::Open | Self::DeadLetter | Self::OpenSaga | Self::Damaged)
     }
 
-    /// The name used in interfaces.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Unreleased => "unreleased",
-            Self::Expired => "expired",
-            Self::Saga | Self::SagaStep => "saga",
-            Self::Ordered => "ordered",
-            Self::OutOfOrder => "out_of_order",
-            Self::Resent => "resent",
-            Self::TopicCopy => "topic_copy",
-            Self::Erased => "erased",
-            Self::Open => "open",
-            Self::DeadLetter => "dead_letter",
-            Self::OpenSaga => "open_saga",
-            Self::Damaged => "damaged",
-        }
-    }
-
     /// A readable description.
     #[must_use]
     pub const fn describe(self) -> &'static str {
@@ -142,6 +126,13 @@ impl Exclusion {
             Self::OpenSaga => "part of a saga that has not ended; wait for that, or abort the saga",
             Self::Damaged => "damaged on this node; repeat this once another node's copy has replaced it",
         }
+    }
+}
+
+impl Exclusion {
+    #[deprecated]
+    pub const fn as_str(self) -> &'static str {
+        self.into_str()
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantNames};
 
 use super::{Action, JobId, JobSpec};
 use crate::id::{MessageId, ServiceName};
@@ -14,31 +15,23 @@ use crate::time::Timestamp;
 pub(super) const FORGOTTEN_REASON: &str = "(not kept)";
 
 /// The state of a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Status {
-    /// It is running.
     Running,
     /// It cannot go on before the backlog of a target has capacity, or before running attempts have ended.
     Waiting,
     /// It was stopped, and finishes the page that it has begun.
     Stopping,
-    /// It was stopped.
     Stopped,
     /// It has gone through all messages.
     Finished,
 }
 
 impl Status {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Running => "running",
-            Self::Waiting => "waiting",
-            Self::Stopping => "stopping",
-            Self::Stopped => "stopped",
-            Self::Finished => "finished",
-        }
+        self.into_str()
     }
 }
 
@@ -54,7 +47,6 @@ pub struct JobCounts {
 }
 
 impl JobCounts {
-    /// All of them.
     #[must_use]
     pub const fn total(self) -> u64 {
         self.done.saturating_add(self.skipped).saturating_add(self.failed)
@@ -72,7 +64,6 @@ impl JobCounts {
 /// One message of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobItem {
-    /// The message.
     pub id: MessageId,
     /// When it died, or was accepted: a letter that has died again since has another time.
     pub at: Timestamp,
@@ -151,16 +142,13 @@ pub struct Job {
     pub deferred: DeferredTargets,
     /// The target whose backlog or attempts it waits for.
     pub waits_for: Option<ServiceName>,
-    /// Who stopped it.
     pub stopped_by: Option<Arc<str>>,
-    /// When it ended.
     pub ended_at: Option<Timestamp>,
 }
 
 /// What the leader reports about a job: how the noted page went, and which page is next.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobProgress {
-    /// The job.
     pub job: JobId,
     /// The job's sequence number when the page was noted. A report about another page has no effect, so it is
     /// safe to repeat one.
@@ -202,7 +190,6 @@ impl Job {
         }
     }
 
-    /// Its state.
     #[must_use]
     pub const fn status(&self) -> Status {
         match (self.ended_at, &self.stopped_by, &self.waits_for) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantNames};
 
 use super::record::FORGOTTEN_REASON;
 use crate::breaker::is_valid_comment;
@@ -28,7 +29,8 @@ const MAX_CAUSE_BYTES: usize = 1_024;
 pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
 /// What is done with each message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Action {
     /// Sends a dead letter again.
     Replay,
@@ -45,19 +47,6 @@ pub enum Action {
 }
 
 impl Action {
-    /// The name used in interfaces.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Replay => "replay",
-            Self::Discard => "discard",
-            Self::Cancel => "cancel",
-            Self::Resend => "resend",
-            Self::Erase => "erase",
-            Self::Backfill => "backfill",
-        }
-    }
-
     /// Whether it is for dead letters, and not for other messages.
     #[must_use]
     pub const fn is_for_dead_letters(self) -> bool {
@@ -86,6 +75,13 @@ impl Action {
             // It reads all states as one list.
             Self::Erase => (&[], 0),
         }
+    }
+}
+
+impl Action {
+    #[deprecated]
+    pub const fn as_str(self) -> &'static str {
+        self.into_str()
     }
 }
 

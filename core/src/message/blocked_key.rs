@@ -1,16 +1,16 @@
 //! Ordering keys that make no progress.
 
-use std::str::FromStr;
 use std::time::Duration;
 
-use super::UnknownStatus;
+use hub_types::enums::UnknownWord;
+use strum::{EnumString, IntoStaticStr, VariantNames};
+
 use crate::id::{MessageId, ServiceName};
 use crate::time::Timestamp;
 
 /// A key whose head is a dead letter, or has kept the next message waiting for [`Self::MIN_WAIT`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockedKey {
-    /// The ordering key.
     pub key: String,
     /// The message that blocks it.
     pub head: MessageId,
@@ -34,7 +34,9 @@ impl BlockedKey {
 }
 
 /// What the head of a blocked key waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
+#[strum(parse_err_ty = UnknownWord, parse_err_fn = UnknownWord::of::<Self>)]
 pub enum BlockCause {
     /// It is a strict dead letter.
     DeadLetter,
@@ -47,33 +49,15 @@ pub enum BlockCause {
 }
 
 impl BlockCause {
-    /// All causes.
-    pub const ALL: [Self; 4] = [Self::DeadLetter, Self::Lease, Self::Retry, Self::LateAck];
-
-    /// The name used in interfaces and in SQL.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::DeadLetter => "dead_letter",
-            Self::Lease => "lease",
-            Self::Retry => "retry",
-            Self::LateAck => "late_ack",
-        }
-    }
-}
-
-impl FromStr for BlockCause {
-    type Err = UnknownStatus;
-
-    fn from_str(text: &str) -> Result<Self, UnknownStatus> {
-        Self::ALL.into_iter().find(|cause| cause.as_str() == text).ok_or(UnknownStatus)
+        self.into_str()
     }
 }
 
 /// The blocked keys of one target, together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockedKeyCount {
-    /// The target.
     pub target: ServiceName,
     /// How many keys are blocked.
     pub keys: u64,

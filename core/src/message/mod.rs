@@ -33,6 +33,6 @@ pub use hub_types::message_input::{CheckInput, MessageContext, MessageInput};
 pub use new_message::{Fingerprint, HoldKind, IdempotencyKey, Limits, NewMessage, Priority};
 pub use record::{Attempt, ClaimHolder, Message, Record};
 pub use reply::{MAX_REPLY_BYTES, reply_text};
-pub use state::{Status, Transition, UnknownStatus};
+pub use state::{Status, Transition};
 pub use summary::{ClaimSummary, Summary};
 pub use template::Template;

@@ -1,14 +1,16 @@
 //! The states of a message and the pure table of legal transitions. Every store is tested against it.
 
-use std::fmt;
-use std::str::FromStr;
-
+use hub_types::enums::UnknownWord;
 use hub_types::message::MessageStatus;
 use serde::{Deserialize, Serialize};
+use strum::{Display, EnumString, IntoStaticStr, VariantNames};
 
 /// The state of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(Display, EnumString, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
+#[strum(parse_err_ty = UnknownWord, parse_err_fn = UnknownWord::of::<Self>)]
 pub enum Status {
     /// Waits for the decision of its transaction, or of its sender.
     Held,
@@ -58,7 +60,6 @@ pub enum Transition {
 }
 
 impl Status {
-    /// All states.
     pub const ALL: [Self; 9] = [
         Self::Held,
         Self::Pending,
@@ -108,27 +109,12 @@ impl Status {
             _ => return None,
         })
     }
-
-    /// The name used in interfaces and in SQL.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Held => "held",
-            Self::Pending => "pending",
-            Self::Delivering => "delivering",
-            Self::Retrying => "retrying",
-            Self::Delivered => "delivered",
-            Self::Cancelled => "cancelled",
-            Self::Expired => "expired",
-            Self::DeadLetter => "dead_letter",
-            Self::Discarded => "discarded",
-        }
-    }
 }
 
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
+impl Status {
+    #[deprecated]
+    pub const fn as_str(self) -> &'static str {
+        self.into_str()
     }
 }
 
@@ -145,19 +131,6 @@ impl From<Status> for MessageStatus {
             Status::DeadLetter => Self::DeadLetter,
             Status::Discarded => Self::Discarded,
         }
-    }
-}
-
-/// The text is not the name of a status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("is not a status")]
-pub struct UnknownStatus;
-
-impl FromStr for Status {
-    type Err = UnknownStatus;
-
-    fn from_str(text: &str) -> Result<Self, UnknownStatus> {
-        Self::ALL.into_iter().find(|status| status.as_str() == text).ok_or(UnknownStatus)
     }
 }
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use strum::{IntoStaticStr, VariantNames};
+
 use crate::backoff::Backoff;
 use crate::breaker::{CallSample, Cause, Config, Window};
 use crate::delivery::Evidence;
@@ -43,22 +45,20 @@ impl Availability {
 }
 
 /// Why an instance gets no calls for a while, though it may work.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum CooldownCause {
     /// It asked for a pause: 429, or 503 with `Retry-After`.
+    #[strum(serialize = "retry_after")]
     Throttled,
     /// This node could not call it, through a fault of its own.
     HubFault,
 }
 
 impl CooldownCause {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Throttled => "retry_after",
-            Self::HubFault => "hub_fault",
-        }
+        self.into_str()
     }
 }
 
@@ -74,7 +74,6 @@ pub struct Cooldown {
 /// A change in whether an instance is ejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EjectionChange {
-    /// It is ejected.
     Ejected,
     /// It works again.
     Restored,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use strum::{IntoStaticStr, VariantNames};
 
 use super::ProposeError;
 use crate::control::{Formats, RestoreHold};
@@ -13,7 +14,8 @@ use crate::time::Timestamp;
 
 /// One of the replicated groups of a node. `control` always exists; `messages` only where the nodes
 /// themselves keep the messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Group {
     /// Members, services and settings.
     Control,
@@ -22,16 +24,13 @@ pub enum Group {
 }
 
 impl Group {
-    /// Both groups.
     pub const ALL: [Self; 2] = [Self::Control, Self::Messages];
+}
 
-    /// The name used in interfaces and labels.
-    #[must_use]
+impl Group {
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Control => "control",
-            Self::Messages => "messages",
-        }
+        self.into_str()
     }
 }
 
@@ -40,7 +39,6 @@ impl Group {
 pub struct GroupStatus {
     /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// The current term.
     pub term: u64,
     /// Whether this node leads and has applied an entry of its own term.
     pub ready: bool,
@@ -104,29 +102,24 @@ pub struct StoreStatus {
 }
 
 /// A node's role in the group `control`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Role {
-    /// It votes.
     Voter,
     /// It only follows, and becomes a voter automatically.
     Learner,
 }
 
 impl Role {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Voter => "voter",
-            Self::Learner => "learner",
-        }
+        self.into_str()
     }
 }
 
 /// A node, as this node knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// Its id.
     pub id: NodeId,
     /// Base URL of its REST interface.
     pub rest_url: String,
@@ -160,7 +153,6 @@ pub struct ClusterStatus {
     pub generation: u64,
     /// The node that reports all this.
     pub node_id: NodeId,
-    /// The group `control`.
     pub control: GroupStatus,
     /// The group `messages`; `None` where a database keeps the messages.
     pub messages: Option<GroupStatus>,
@@ -185,7 +177,8 @@ impl ClusterStatus {
 }
 
 /// The result of one check, or of a whole node, from the best to the worst.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum CheckStatus {
     /// As it should be.
     #[default]
@@ -197,14 +190,9 @@ pub enum CheckStatus {
 }
 
 impl CheckStatus {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Degraded => "degraded",
-            Self::Failing => "failing",
-        }
+        self.into_str()
     }
 }
 
@@ -213,7 +201,6 @@ impl CheckStatus {
 pub struct Check {
     /// A stable name: `control`, `messages`, `store`, `disk`, `clock`, `drain`, …
     pub name: &'static str,
-    /// Its result.
     pub status: CheckStatus,
     /// Readable text: what was found, and what to do if the result is not `Ok`.
     pub detail: String,

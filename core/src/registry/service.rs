@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantNames};
 use subtle::ConstantTimeEq as _;
 
 use super::{Health, HealthCheck, OwnedSettings};
@@ -18,6 +19,8 @@ use crate::time::Timestamp;
 /// How the `Idempotency-Key` header of a delivery is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum KeyFormat {
     /// The message's id as it is.
     #[default]
@@ -27,19 +30,17 @@ pub enum KeyFormat {
 }
 
 impl KeyFormat {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Bare => "bare",
-            Self::Quoted => "quoted",
-        }
+        self.into_str()
     }
 }
 
 /// What the body of a pushed message holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum BodyFormat {
     /// The whole message.
     #[default]
@@ -49,19 +50,17 @@ pub enum BodyFormat {
 }
 
 impl BodyFormat {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Envelope => "envelope",
-            Self::Content => "content",
-        }
+        self.into_str()
     }
 }
 
 /// What a dead letter does to its ordering key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum KeyOrdering {
     /// The key goes on without it.
     #[default]
@@ -71,19 +70,17 @@ pub enum KeyOrdering {
 }
 
 impl KeyOrdering {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::SkipDeadLetters => "skip_dead_letters",
-            Self::Strict => "strict",
-        }
+        self.into_str()
     }
 }
 
 /// How a service gets its messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum DeliveryMode {
     /// The hub calls one of its instances.
     #[default]
@@ -95,14 +92,9 @@ pub enum DeliveryMode {
 }
 
 impl DeliveryMode {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Push => "push",
-            Self::Pull => "pull",
-            Self::Topic => "topic",
-        }
+        self.into_str()
     }
 }
 
@@ -389,8 +381,9 @@ impl Instance {
 }
 
 /// What caused a pause. This decides how it ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr, VariantNames)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum PauseCause {
     /// A person or program asked for it. It lasts until one of them ends it.
     Asked,
@@ -399,25 +392,19 @@ pub enum PauseCause {
 }
 
 impl PauseCause {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Asked => "asked",
-            Self::Gone => "gone",
-        }
+        self.into_str()
     }
 }
 
 /// The details of a pause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pause {
-    /// Its cause.
     pub cause: PauseCause,
     /// Who asked for it, or the instance that answered 410.
     pub by: Arc<str>,
     /// Their comment.
     pub comment: Option<Arc<str>>,
-    /// When it began.
     pub since: Timestamp,
 }

@@ -7,7 +7,7 @@ use hub_types::origin::SagaPhase;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{Cause, Outcome, Saga};
+use super::{Outcome, Saga};
 use crate::control::Formats;
 use crate::id::MessageId;
 use crate::message::{Extras, NewMessage, Template, derived_id, hash_parts};
@@ -55,7 +55,7 @@ impl Saga {
             r#"{{"saga_id":"{}","status":"{}","cause":{},"failed_step":{},"rejection":{},"replies":{}{}{},"context":{context}}}"#,
             self.id,
             self.status().as_str(),
-            json!(self.cause.map(Cause::as_str)),
+            json!(self.cause.map(<&str>::from)),
             json!(failed_step.map(|step| step.name.as_str())),
             rejection.flatten().as_deref().unwrap_or("null"),
             self.replies(),

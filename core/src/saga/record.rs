@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantNames};
 use uuid::Uuid;
 
 use super::{Definition, Signal, Step, Wait};
@@ -14,7 +15,8 @@ use crate::origin::{SagaOrigin, SagaPhase};
 use crate::time::Timestamp;
 
 /// The state of a saga, as callers see it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Status {
     /// It sends actions, or waits for a signal.
     Running,
@@ -31,17 +33,12 @@ pub enum Status {
 impl Status {
     /// The states that are not final.
     pub const OPEN: [Self; 3] = [Self::Running, Self::Compensating, Self::Stuck];
+}
 
-    /// The name used in interfaces.
-    #[must_use]
+impl Status {
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Running => "running",
-            Self::Compensating => "compensating",
-            Self::Stuck => "stuck",
-            Self::Completed => "completed",
-            Self::Compensated => "compensated",
-        }
+        self.into_str()
     }
 }
 
@@ -62,7 +59,8 @@ pub enum Progress {
 }
 
 /// Why a saga needs an operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum StuckReason {
     /// The pivot was neither done nor rejected: it may have happened.
     PivotUnknown,
@@ -76,20 +74,15 @@ pub enum StuckReason {
 }
 
 impl StuckReason {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::PivotUnknown => "pivot_unknown",
-            Self::ActionFailed => "action_failed",
-            Self::CompensationFailed => "compensation_failed",
-            Self::Restored => "restored",
-        }
+        self.into_str()
     }
 }
 
 /// Why a saga compensates.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Cause {
     /// A participant has rejected an action, or a signal a step.
     Rejected,
@@ -102,20 +95,15 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Rejected => "rejected",
-            Self::Failed => "failed",
-            Self::Timeout => "timeout",
-            Self::Aborted => "aborted",
-        }
+        self.into_str()
     }
 }
 
 /// How the message of a move has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Outcome {
     /// The participant has done it.
     Delivered,
@@ -128,15 +116,9 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Delivered => "delivered",
-            Self::Rejected => "rejected",
-            Self::NotSent => "not_sent",
-            Self::Failed => "failed",
-        }
+        self.into_str()
     }
 }
 
@@ -213,7 +195,6 @@ impl Move {
 /// A saga.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Saga {
-    /// Its id.
     pub id: SagaId,
     /// What its owner has asked for.
     pub definition: Arc<Definition>,
@@ -235,7 +216,6 @@ pub struct Saga {
     pub history: Vec<Move>,
     /// The newest move.
     pub current: Move,
-    /// When it started.
     pub created_at: Timestamp,
     /// When it last moved, became stuck, or ended.
     pub updated_at: Timestamp,

@@ -64,7 +64,7 @@ fn report(saga: &mut Saga, outcome: Outcome, now: Timestamp) {
 }
 
 fn position(saga: &Saga) -> String {
-    let state = saga.stuck_reason().map_or_else(|| saga.status().as_str(), StuckReason::as_str);
+    let state = saga.stuck_reason().map_or_else(|| saga.status().as_str(), <&str>::from);
     if saga.ended_at().is_some() { state.to_owned() } else { format!("{state} {}", saga.current.step) }
 }
 

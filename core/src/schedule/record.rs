@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantNames};
 
 use super::{Due, MISFIRE_THRESHOLD, Timetable, Timing};
 use crate::error::FieldError;
@@ -19,7 +20,8 @@ pub const MAX_SCHEDULES: usize = 1_000;
 pub const MAX_MESSAGE_BYTES: usize = 64 << 10;
 
 /// What happens if a run is due while the message of an earlier one is open.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Overlap {
     /// It is sent.
     #[default]
@@ -29,18 +31,15 @@ pub enum Overlap {
 }
 
 impl Overlap {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Allow => "allow",
-            Self::Skip => "skip",
-        }
+        self.into_str()
     }
 }
 
 /// What happens to runs that are later than [`MISFIRE_THRESHOLD`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum CatchUp {
     /// The newest of them is sent.
     #[default]
@@ -50,18 +49,15 @@ pub enum CatchUp {
 }
 
 impl CatchUp {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Last => "last",
-            Self::None => "none",
-        }
+        self.into_str()
     }
 }
 
 /// Why a run was left out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum SkipReason {
     /// See [`Overlap::Skip`].
     Overlap,
@@ -72,14 +68,9 @@ pub enum SkipReason {
 }
 
 impl SkipReason {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Overlap => "overlap",
-            Self::Missed => "missed",
-            Self::Denied => "denied",
-        }
+        self.into_str()
     }
 }
 
@@ -163,7 +154,6 @@ impl Definition {
 pub struct Run {
     /// When it was due.
     pub date: Timestamp,
-    /// Its message.
     pub message: MessageId,
     /// Whether the store has got the message.
     pub is_sent: bool,
@@ -181,7 +171,6 @@ pub struct Skip {
 /// A schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
-    /// Its name.
     pub name: ScheduleName,
     /// What it sends, and when.
     pub definition: Arc<Definition>,
@@ -285,7 +274,6 @@ impl Schedule {
 /// meanwhile.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Firing {
-    /// The schedule.
     pub schedule: ScheduleName,
     /// Its definition when it fired.
     pub definition: Arc<Definition>,

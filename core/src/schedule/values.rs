@@ -1,9 +1,9 @@
 //! The fields of a schedule that have [owners](crate::ownership).
 
-use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use strum::Display;
 
 use super::{CatchUp, Definition, Overlap, Timing};
 use crate::message::Template;
@@ -27,42 +27,25 @@ pub struct ScheduleValues {
 /// What a schedule sends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledMessage {
-    /// The message.
     pub template: Template,
     /// Whether its target is a topic.
     pub is_publication: bool,
 }
 
 /// A field of [`ScheduleValues`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[strum(serialize_all = "snake_case")]
 pub enum ScheduleField {
     /// `cron` with `time_zone`, or `every_seconds`.
     Timing,
-    /// `message`.
     Message,
-    /// `overlap`.
     Overlap,
-    /// `catch_up`.
     CatchUp,
-    /// `enabled`.
     Enabled,
 }
 
 impl ScheduleField {
-    /// All fields.
     pub const ALL: [Self; 5] = [Self::Timing, Self::Message, Self::Overlap, Self::CatchUp, Self::Enabled];
-}
-
-impl fmt::Display for ScheduleField {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Timing => "timing",
-            Self::Message => "message",
-            Self::Overlap => "overlap",
-            Self::CatchUp => "catch_up",
-            Self::Enabled => "enabled",
-        })
-    }
 }
 
 impl Fields for ScheduleValues {

@@ -7,6 +7,7 @@ use std::ops::AddAssign;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use strum::IntoStaticStr;
 
 use super::{AgedRelayReport, Counts, Flow, RefusalCount};
 use crate::access::Denial;
@@ -19,31 +20,24 @@ use crate::time::Timestamp;
 const MAX_SPARKLINE_POINTS: usize = 16;
 
 /// A period that ends with the current step.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(const_into_str)]
 pub enum Range {
     /// 15 minutes.
     #[default]
+    #[strum(serialize = "15m")]
     QuarterHour,
     /// An hour.
+    #[strum(serialize = "1h")]
     Hour,
     /// 24 hours.
+    #[strum(serialize = "24h")]
     Day,
 }
 
 impl Range {
-    /// All ranges.
     pub const ALL: [Self; 3] = [Self::QuarterHour, Self::Hour, Self::Day];
-
-    /// The name used in interfaces.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::QuarterHour => "15m",
-            Self::Hour => "1h",
-            Self::Day => "24h",
-        }
-    }
 
     /// The length of one step.
     #[must_use]
@@ -73,6 +67,13 @@ impl Range {
     /// The number of the step at this time, counted from the epoch.
     pub(super) fn step_at(self, time: Timestamp) -> u64 {
         time.since(Timestamp::EPOCH).as_secs() / self.step().as_secs()
+    }
+}
+
+impl Range {
+    #[deprecated]
+    pub const fn as_str(self) -> &'static str {
+        self.into_str()
     }
 }
 

@@ -1,36 +1,28 @@
 //! The fields of a subscription that have [owners](crate::ownership).
 
-use std::fmt;
 use std::sync::Arc;
 
 use hub_types::topic::SubscriptionValues;
 use serde::{Deserialize, Serialize};
+use strum::Display;
 
 use super::Subscription;
 use crate::ownership::{Fields, Labelled, Owned, Resource};
 
 /// A field of [`SubscriptionValues`].
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[strum(serialize_all = "snake_case")]
 pub enum SubscriptionField {
     /// That the subscription exists.
     Subscribed,
     /// The filter by type.
     MessageTypes,
     /// The filter by one entry of the metadata. So one owner's filter cannot lift another's.
+    #[strum(to_string = "metadata.{name}")]
     Metadata {
         /// The name of the entry.
         name: String,
     },
-}
-
-impl fmt::Display for SubscriptionField {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Subscribed => f.write_str("subscribed"),
-            Self::MessageTypes => f.write_str("message_types"),
-            Self::Metadata { name } => write!(f, "metadata.{name}"),
-        }
-    }
 }
 
 impl Fields for SubscriptionValues {

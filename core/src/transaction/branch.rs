@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 use crate::id::{BranchId, ServiceName};
 
@@ -71,7 +72,8 @@ impl Vote {
 }
 
 /// How far a branch is with the decision.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum BranchEnd {
     /// It has not said that it is done.
     #[default]
@@ -107,17 +109,12 @@ impl BranchEnd {
             other => other.clone(),
         }
     }
+}
 
-    /// The name used in interfaces.
-    #[must_use]
+impl BranchEnd {
+    #[deprecated]
     pub const fn as_str(&self) -> &'static str {
-        match self {
-            Self::Open => "open",
-            Self::Stuck { .. } => "stuck",
-            Self::Done => "done",
-            Self::Heuristic { .. } => "heuristic",
-            Self::Resolved { .. } => "resolved",
-        }
+        self.into_str()
     }
 }
 

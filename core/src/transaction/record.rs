@@ -1,14 +1,13 @@
 //! A transaction, as the cluster has agreed on it.
 
-use std::fmt;
-use std::str::FromStr;
 use std::sync::Arc;
 
+use hub_types::enums::UnknownWord;
 use serde::{Deserialize, Serialize};
+use strum::{Display, EnumString, IntoStaticStr, VariantNames};
 
 use super::{Branch, TransactionId};
 use crate::id::{BranchId, MessageId, ServiceName};
-use crate::message::UnknownStatus;
 use crate::time::Timestamp;
 
 /// A cluster that is recovered or restored continues with the next term that is a multiple of this. An
@@ -18,6 +17,9 @@ pub const RECOVERY_TERM_STEP: u64 = 1 << 20;
 /// Where a transaction stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(Display, EnumString, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
+#[strum(parse_err_ty = UnknownWord, parse_err_fn = UnknownWord::of::<Self>)]
 pub enum Status {
     /// Participants and messages may join.
     Active,
@@ -36,7 +38,6 @@ pub enum Status {
 }
 
 impl Status {
-    /// All of them.
     pub const ALL: [Self; 7] = [
         Self::Active,
         Self::Preparing,
@@ -47,20 +48,6 @@ impl Status {
         Self::Aborted,
     ];
 
-    /// The name used in interfaces and in SQL.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Active => "active",
-            Self::Preparing => "preparing",
-            Self::Prepared => "prepared",
-            Self::Committing => "committing",
-            Self::Committed => "committed",
-            Self::Aborting => "aborting",
-            Self::Aborted => "aborted",
-        }
-    }
-
     /// Whether it has ended.
     #[must_use]
     pub const fn is_final(self) -> bool {
@@ -68,17 +55,10 @@ impl Status {
     }
 }
 
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-impl FromStr for Status {
-    type Err = UnknownStatus;
-
-    fn from_str(text: &str) -> Result<Self, UnknownStatus> {
-        Self::ALL.into_iter().find(|status| status.as_str() == text).ok_or(UnknownStatus)
+impl Status {
+    #[deprecated]
+    pub const fn as_str(self) -> &'static str {
+        self.into_str()
     }
 }
 
@@ -94,6 +74,8 @@ pub enum RequestedPhase {
 /// How a transaction ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Outcome {
     /// All of it happens.
     Committed,
@@ -102,27 +84,20 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The name used in interfaces and in SQL.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Committed => "committed",
-            Self::Aborted => "aborted",
-        }
+        self.into_str()
     }
 }
 
 /// Why it was decided so.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Reason {
     /// All voted yes, and it was asked to commit.
     AllAgreed,
     /// A participant voted no.
-    VotedNo {
-        /// Its branch.
-        branch: BranchId,
-    },
-    /// It timed out.
+    VotedNo { branch: BranchId },
     TimedOut {
         /// The state in which its time ran out.
         during: Status,
@@ -133,23 +108,13 @@ pub enum Reason {
         by: Arc<str>,
     },
     /// The store no longer has one of its messages.
-    MessageLost {
-        /// That message.
-        message: MessageId,
-    },
+    MessageLost { message: MessageId },
 }
 
 impl Reason {
-    /// The name used in interfaces.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(&self) -> &'static str {
-        match self {
-            Self::AllAgreed => "all_agreed",
-            Self::VotedNo { .. } => "voted_no",
-            Self::TimedOut { .. } => "timed_out",
-            Self::RolledBack { .. } => "rolled_back",
-            Self::MessageLost { .. } => "message_lost",
-        }
+        self.into_str()
     }
 }
 
@@ -200,7 +165,6 @@ pub enum Phase {
 /// A transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Transaction {
-    /// Its id.
     pub id: TransactionId,
     /// Who began it: a token's subject.
     pub owner: Arc<str>,
@@ -215,7 +179,6 @@ pub struct Transaction {
     pub epoch: u64,
     /// How long it may stay active, in seconds, from each renewal on.
     pub timeout_s: u32,
-    /// When it began.
     pub created_at: Timestamp,
     /// When its participants were asked to vote.
     pub frozen_at: Option<Timestamp>,
@@ -230,7 +193,6 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Its current status.
     #[must_use]
     pub const fn status(&self) -> Status {
         match &self.phase {

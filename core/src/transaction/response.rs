@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use strum::{EnumString, IntoStaticStr, VariantNames};
+
 use super::branch::truncated;
 use super::{BranchEnd, Outcome, Vote};
 
 /// The calls to a participant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Call {
     /// Asks whether it can commit.
     Prepare,
@@ -17,19 +20,15 @@ pub enum Call {
 }
 
 impl Call {
-    /// The name in paths, headers and labels.
-    #[must_use]
+    #[deprecated]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Prepare => "prepare",
-            Self::Commit => "commit",
-            Self::Abort => "abort",
-        }
+        self.into_str()
     }
 }
 
 /// The state of a branch, as a participant reports it when asked for its `status`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EnumString, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case", ascii_case_insensitive, const_into_str)]
 pub enum BranchState {
     /// It is still working on it.
     Working,
@@ -37,34 +36,23 @@ pub enum BranchState {
     Prepared,
     /// It only read.
     ReadOnly,
-    /// Committed.
     Committed,
     /// Rolled back.
     Aborted,
 }
 
 impl BranchState {
-    const ALL: [Self; 5] = [Self::Working, Self::Prepared, Self::ReadOnly, Self::Committed, Self::Aborted];
-
-    /// Its name in the answer's `state`.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Working => "working",
-            Self::Prepared => "prepared",
-            Self::ReadOnly => "read_only",
-            Self::Committed => "committed",
-            Self::Aborted => "aborted",
-        }
-    }
-
     /// From the answer's `state`, in upper or lower case.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        if name.eq_ignore_ascii_case("read-only") {
-            return Some(Self::ReadOnly);
-        }
-        Self::ALL.into_iter().find(|branch_state| name.eq_ignore_ascii_case(branch_state.as_str()))
+        name.replace('-', "_").parse().ok()
+    }
+}
+
+impl BranchState {
+    #[deprecated]
+    pub const fn as_str(self) -> &'static str {
+        self.into_str()
     }
 }
 
@@ -73,7 +61,6 @@ impl BranchState {
 pub enum CallResult {
     /// An HTTP status, with the contents of the body.
     Response {
-        /// The status.
         status: u16,
         /// `state` in the body, if it is a known one.
         state: Option<BranchState>,
@@ -83,7 +70,6 @@ pub enum CallResult {
     /// An HTTP status that would count if the body did not put it in doubt: a web page, a partial answer, an
     /// unknown state.
     Unclear {
-        /// The status.
         status: u16,
         /// What is wrong with the body.
         cause: Arc<str>,
@@ -95,7 +81,6 @@ pub enum CallResult {
 /// What follows from an answer to `prepare`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PrepareResult {
-    /// It voted.
     Voted(Vote),
     /// It is still working: ask for its status.
     Working,
@@ -351,8 +336,8 @@ mod tests {
 
     #[test]
     fn states_are_compared_without_regard_to_case() {
-        for branch_state in BranchState::ALL {
-            assert_eq!(BranchState::from_name(&branch_state.as_str().to_uppercase()), Some(branch_state));
+        for word in BranchState::VARIANTS {
+            assert_eq!(BranchState::from_name(&word.to_uppercase()).map(<&str>::from), Some(*word));
         }
         assert_eq!(BranchState::from_name("Read-Only"), Some(BranchState::ReadOnly));
         assert_eq!(BranchState::from_name("no"), None);

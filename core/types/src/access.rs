@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_with::skip_serializing_none;
 
+pub use crate::enums::AccessMode;
 use crate::id::ServiceName;
 
 /// The message type under which a rule allows a sender to enlist the service in its transactions.
@@ -16,40 +18,38 @@ pub const MANAGER_PREFIX: &str = "manager ";
 
 /// Who may send to a service or a topic, and who may subscribe to a topic. In all patterns, `*` stands for
 /// any characters.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"senders": [{"service": "shop", "message_types": ["payment.*"]}], "mode": "report"})))]
 pub struct AccessRule {
     /// A message must match one of these. If left out, everyone may send.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "not_null")]
+    #[serde(deserialize_with = "not_null")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub senders: Option<Vec<AllowedSender>>,
     /// Patterns of the services that may subscribe to the topic. If left out, all may.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "not_null")]
+    #[serde(deserialize_with = "not_null")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub subscribers: Option<Vec<String>>,
     /// What happens to the others; default `enforce`.
     pub mode: AccessMode,
     /// Names the manifest that manages it. If left out, an existing rule keeps its label.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
 }
 
 /// Some fields of an access rule. In a patch, `null` gives a field back.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(as = AccessRulePatch, example = json!({"senders": [{"service": "shop"}]})))]
 pub struct RuleValues {
     /// A message must match one of these.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub senders: Option<Vec<AllowedSender>>,
     /// Patterns of the services that may subscribe to the topic.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub subscribers: Option<Vec<String>>,
     /// What happens to the others.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<AccessMode>,
 }
 
@@ -89,32 +89,6 @@ fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<O
     Option::deserialize(from)?.map(Some).ok_or_else(error)
 }
 
-/// What a rule does with a call that it does not allow: `enforce` refuses it, and `report` only counts it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub enum AccessMode {
-    /// Refuses it.
-    #[default]
-    Enforce,
-    /// Only counts it.
-    Report,
-}
-
-impl AccessMode {
-    /// All modes.
-    pub const ALL: [Self; 2] = [Self::Enforce, Self::Report];
-
-    /// The name used in interfaces.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Enforce => "enforce",
-            Self::Report => "report",
-        }
-    }
-}
-
 /// A rule, and who has set it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -129,11 +103,10 @@ pub struct AccessRuleItem {
     pub owners: Option<BTreeMap<String, String>>,
     /// By owner: the values that another owner overrides.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Object, required = false))]
+    #[cfg_attr(feature = "openapi", schema(value_type = Object))]
     pub overridden: BTreeMap<String, RuleValues>,
     /// One sentence for each part of a patch that has no effect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "openapi", schema(required = false))]
     pub warnings: Vec<String>,
 }
 
@@ -186,18 +159,17 @@ pub struct DenialCount {
 }
 
 /// What to revoke: exactly one of the two.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "openapi", schema(example = json!({"subject": "leaked-service"})))]
 pub struct RevocationInput {
     /// The `jti` of one token.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 255))]
     pub token_id: Option<String>,
     /// All tokens issued until now that have this `sub`, or speak for this service; and all of those without
     /// `iat`. For a named issuer: the person's address or name, `ISSUER#SUB`, or the audit log's `actor`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 255))]
     pub subject: Option<String>,
 }

@@ -5,6 +5,7 @@ use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use serde_with::skip_serializing_none;
 use uuid::Uuid;
 
 use crate::id::MessageId;
@@ -13,20 +14,18 @@ use crate::origin::{SagaContext, ScheduleOrigin};
 use crate::time::Timestamp;
 
 /// How many messages to receive, and for how long.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"max": 10, "lease_seconds": 60, "wait_seconds": 0})))]
 pub struct ReceiveInput {
     /// Most messages; default 1. A response has at most 16 MiB of content and metadata.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 100))]
     pub max: Option<u32>,
     /// How long no other consumer gets them; default 30. `extend` gives more time.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 300))]
     pub lease_seconds: Option<u32>,
     /// How long to wait for the first message; default 0.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 60))]
     pub wait_seconds: Option<u32>,
 }
@@ -40,6 +39,7 @@ pub struct ReceivedBatch<'a> {
 }
 
 /// A message under a lease: the body that a push would send, with the end of the lease.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ReceivedMessage<'a> {
@@ -48,17 +48,13 @@ pub struct ReceivedMessage<'a> {
     pub id: MessageId,
     /// Only for the step of a saga, and its end message: drop repeats by this instead of the id. It stays the
     /// same when the saga sends the message again under a new id.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "uuid"))]
     pub idempotency_key: Option<Uuid>,
     /// The service that sent it.
-    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub sender_service: Cow<'a, str>,
     /// Your service.
-    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub target_service: Cow<'a, str>,
     /// Its type.
-    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub message_type: Cow<'a, str>,
     /// Unchanged, as sent.
     #[cfg_attr(feature = "openapi", schema(value_type = Value))]
@@ -67,46 +63,30 @@ pub struct ReceivedMessage<'a> {
     #[cfg_attr(feature = "openapi", schema(value_type = Object))]
     pub metadata: Cow<'a, RawValue>,
     /// When the hub accepted it.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
     pub created_at: Timestamp,
     /// The number of the attempt, from 1. `nack` and `extend` need it.
     pub attempt: u32,
     /// How often it was snoozed, if it was. Only a snooze changes it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u32>, minimum = 1))]
     pub snoozes: Option<NonZeroU32>,
     /// Its ordering key, if it has one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub ordering_key: Option<Cow<'a, str>>,
     /// On whose behalf it is sent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub tenant: Option<Cow<'a, str>>,
     /// The topic, if this is a copy of a publication.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub topic: Option<Cow<'a, str>>,
     /// The id of that publication, the same for all subscribers.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "uuid"))]
     pub publication_id: Option<MessageId>,
     /// The step, if a saga has sent it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub saga: Option<SagaContext>,
     /// The run, if a schedule has sent it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleOrigin>,
     /// The trace that it belongs to, as in the header of a push.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub traceparent: Option<Cow<'a, str>>,
     /// The state of that trace, as in the header of a push.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub tracestate: Option<Cow<'a, str>>,
     /// Without an ack by then, the message is due again.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
     pub lease_until: Timestamp,
 }
 
@@ -120,6 +100,7 @@ pub struct AckInput {
 }
 
 /// The result of the work on a message.
+#[skip_serializing_none]
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = AckInput))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"attempt": 1, "reply": {"pages": 12}})))]
@@ -127,17 +108,14 @@ pub struct AttemptAck<'a> {
     /// The `attempt` of the message as you received it. If a later attempt holds the message, its ordering
     /// key waits for that one.
     // Nodes before 0.4 refuse it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1))]
     pub attempt: Option<u32>,
     /// Any JSON of at most 64 KiB, for a sender that waits or has set `keep_reply`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Value>))]
     pub reply: Option<&'a RawValue>,
     /// The work has a result that cannot be sent. The sender gets a reply without `body`, and `reply` may say
     /// why.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[cfg_attr(feature = "openapi", schema(required = false))]
     pub reply_dropped: bool,
 }
 
@@ -151,18 +129,17 @@ pub struct AckBatchInput {
 
 /// Why the work on a message failed, and what should follow.
 // The client has released it, so it cannot get new fields. The API has `NackBody`.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct NackInput {
     /// The `attempt` of the message as you received it.
     pub attempt: u32,
     /// The time until the retry; default: the service's backoff. Not allowed with `reject`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub delay_seconds: Option<u32>,
     /// No retry can succeed: the message becomes the dead letter `rejected`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reject: bool,
     /// What went wrong. It is shown as the response of the attempt.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
@@ -178,6 +155,7 @@ pub struct SnoozeInput {
 }
 
 /// Why the work on a message failed, and what should follow.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = NackInput))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"attempt": 1, "reason": "the printer is out of paper"})))]
@@ -186,20 +164,16 @@ pub struct NackBody {
     #[cfg_attr(feature = "openapi", schema(minimum = 1))]
     pub attempt: u32,
     /// The time until the retry; default: the service's backoff. Not allowed with `reject`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 43_200))]
     pub delay_seconds: Option<u32>,
     /// No retry can succeed: the message becomes the dead letter `rejected`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[cfg_attr(feature = "openapi", schema(required = false))]
     pub reject: bool,
     /// The delay uses no retry. Needs `delay_seconds` of at least 1.
     // Nodes before 0.6 refuse it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[cfg_attr(feature = "openapi", schema(required = false))]
     pub snooze: bool,
     /// What went wrong. It is shown as the response of the attempt.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(max_length = 1024))]
     pub reason: Option<String>,
 }
@@ -219,6 +193,7 @@ pub struct ExtendInput {
 
 /// A message after an ack, a nack or an extension of its lease.
 // The client has released it, so it cannot get new fields. The API has a type with those about sagas.
+#[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseView {
     /// Its id.
@@ -226,10 +201,8 @@ pub struct LeaseView {
     /// `delivered` after an ack, `retrying` or `dead_letter` after a nack, `delivering` after an extension.
     pub status: MessageStatus,
     /// When the retry is due.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_at: Option<Timestamp>,
     /// When the lease ends.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_until: Option<Timestamp>,
 }
 

@@ -4,14 +4,23 @@
 //! Requests hold these types. Responses hold text and name the type in `value_type`, because a newer node may
 //! add a value.
 
-use std::str::FromStr;
+#![expect(missing_docs, reason = "the comment of an enum explains its words, where OpenAPI shows it")]
 
 use serde::{Deserialize, Serialize};
+use strum::{EnumString, IntoStaticStr, VariantNames};
 
 /// A text is none of the words of an enum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("must be {}", alternatives(.0))]
 pub struct UnknownWord(&'static [&'static str]);
+
+impl UnknownWord {
+    /// The error for a text that is no word of `T`, in the form that strum's `parse_err_fn` takes.
+    #[must_use]
+    pub const fn of<T: VariantNames>(_text: &str) -> Self {
+        Self(T::VARIANTS)
+    }
+}
 
 /// For example `"a", "b" or "c"`.
 fn alternatives(words: &[&str]) -> String {
@@ -21,41 +30,30 @@ fn alternatives(words: &[&str]) -> String {
     if quoted.is_empty() { last } else { format!("{} or {last}", quoted.join(", ")) }
 }
 
-/// Declares enums, each variant with its word in JSON.
+/// Declares enums that all have the same derives, which would take more lines than their variants. The word
+/// of a variant is its name in snake case.
 macro_rules! enums {
-    ($($(#[doc = $doc:tt])+ $name:ident { $($variant:ident = $word:tt),+ $(,)? })+) => {$(
-        $(#[doc = $doc])+
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    ($($(#[$($attribute:tt)+])+ $name:ident { $($(#[$default:ident])? $variant:ident),+ $(,)? })+) => {$(
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(EnumString, IntoStaticStr, VariantNames)]
         #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+        #[serde(rename_all = "snake_case")]
+        #[strum(serialize_all = "snake_case", const_into_str)]
+        #[strum(parse_err_ty = UnknownWord, parse_err_fn = UnknownWord::of::<Self>)]
+        $(#[$($attribute)+])+
         pub enum $name {
-            $(
-                #[doc = $word]
-                #[serde(rename = $word)]
-                $variant,
-            )+
+            $($(#[$default])? $variant,)+
         }
 
         impl $name {
             /// The words of all variants.
-            pub const WORDS: &[&str] = &[$($word),+];
-
-            /// Its word in JSON.
-            #[must_use]
-            pub const fn as_str(self) -> &'static str {
-                match self {
-                    $(Self::$variant => $word,)+
-                }
-            }
+            pub const WORDS: &[&str] = Self::VARIANTS;
         }
 
-        impl FromStr for $name {
-            type Err = UnknownWord;
-
-            fn from_str(text: &str) -> Result<Self, UnknownWord> {
-                match text {
-                    $($word => Ok(Self::$variant),)+
-                    _ => Err(UnknownWord(Self::WORDS)),
-                }
+        impl $name {
+            #[deprecated]
+            pub const fn as_str(self) -> &'static str {
+                self.into_str()
             }
         }
     )+};
@@ -64,108 +62,97 @@ macro_rules! enums {
 enums! {
     /// The state of a message.
     MessageStatus {
-        Held = "held", Pending = "pending", Delivering = "delivering", Retrying = "retrying",
-        Delivered = "delivered", Cancelled = "cancelled", Expired = "expired", DeadLetter = "dead_letter",
-        Discarded = "discarded",
+        Held, Pending, Delivering, Retrying, Delivered, Cancelled, Expired, DeadLetter, Discarded,
     }
 
     /// How an attempt to deliver ended.
-    AttemptOutcome {
-        Delivered = "delivered", Failed = "failed", Rejected = "rejected", NotSent = "not_sent",
-        NoAnswer = "no_answer", HubFault = "hub_fault",
-    }
+    AttemptOutcome { Delivered, Failed, Rejected, NotSent, NoAnswer, HubFault }
 
     /// Why a target gave no answer. `retry_after`: it asked for a pause. `reply_cut`: its reply was not kept.
     /// `damaged`: the node's copy of the message is damaged. `snoozed`: it asked for a delay that uses no
     /// retry.
     ErrorClass {
-        NameNotFound = "name_not_found", Connect = "connect", ConnectTimeout = "connect_timeout", Tls = "tls",
-        Broken = "broken", Timeout = "timeout", Guarded = "guarded", Proxy = "proxy", Local = "local",
-        LeaseExpired = "lease_expired", RetryAfter = "retry_after", ReplyCut = "reply_cut",
-        Damaged = "damaged", Snoozed = "snoozed",
+        NameNotFound, Connect, ConnectTimeout, Tls, Broken, Timeout, Guarded, Proxy, Local, LeaseExpired,
+        RetryAfter, ReplyCut, Damaged, Snoozed,
     }
 
     /// Why the hub gave up on a message.
-    DeadReason {
-        Gone = "gone", Rejected = "rejected", Exhausted = "exhausted", TooOld = "too_old",
-        NoTarget = "no_target", BacklogFull = "backlog_full", AccessDenied = "access_denied",
-    }
+    DeadReason { Gone, Rejected, Exhausted, TooOld, NoTarget, BacklogFull, AccessDenied }
 
     /// What a message or a saga waits for.
     WaitReason {
-        Answer = "answer", Transaction = "transaction", Sender = "sender", ClusterResume = "cluster_resume",
-        TransactionsResume = "transactions_resume", Registration = "registration",
-        ServiceResume = "service_resume", Instance = "instance", CircuitBreaker = "circuit_breaker",
-        RetryAfter = "retry_after", HubFault = "hub_fault", Schedule = "schedule", Retry = "retry",
-        Turn = "turn", Replay = "replay", Ack = "ack", Consumer = "consumer", OrderingKey = "ordering_key",
-        FanOut = "fan_out", Backfill = "backfill", Operator = "operator", Signal = "signal",
-        TenantPaused = "tenant_paused", TenantLimit = "tenant_limit", Snooze = "snooze",
+        Answer, Transaction, Sender, ClusterResume, TransactionsResume, Registration, ServiceResume, Instance,
+        CircuitBreaker, RetryAfter, HubFault, Schedule, Retry, Turn, Replay, Ack, Consumer, OrderingKey,
+        FanOut, Backfill, Operator, Signal, TenantPaused, TenantLimit, Snooze,
     }
 
     /// The limit that keeps due messages of a service waiting.
     DeliveryLimit {
-        SlowStart = "slow_start", Capacity = "capacity", MaxConcurrency = "max_concurrency", Rate = "rate",
-        Slots = "slots", Bytes = "bytes", Instances = "instances", Rejections = "rejections", Errors = "errors",
-        Timeouts = "timeouts", RetryAfter = "retry_after", Breaker = "breaker",
+        SlowStart, Capacity, MaxConcurrency, Rate, Slots, Bytes, Instances, Rejections, Errors, Timeouts,
+        RetryAfter, Breaker,
     }
 
     /// What the relays of a service report about its outbox table.
-    OutboxStatus {
-        Working = "working", Stopped = "stopped", Stuck = "stuck", Failing = "failing", Shared = "shared",
-        Silent = "silent",
-    }
+    OutboxStatus { Working, Stopped, Stuck, Failing, Shared, Silent }
 
     /// What delays a message beyond its own schedule.
-    HeldBackBy {
-        Pause = "pause", CircuitBreaker = "circuit_breaker", RetryAfter = "retry_after",
-        HubFault = "hub_fault",
-    }
+    HeldBackBy { Pause, CircuitBreaker, RetryAfter, HubFault }
 
     /// What a job does with each message.
-    JobAction {
-        Replay = "replay", Discard = "discard", Cancel = "cancel", Resend = "resend", Erase = "erase",
-        Backfill = "backfill",
-    }
+    JobAction { Replay, Discard, Cancel, Resend, Erase, Backfill }
 
     /// What a replay does with a dead letter that would arrive after newer messages of its ordering key.
-    OutOfOrder { Send = "send", Skip = "skip" }
+    OutOfOrder { Send, Skip }
 
     /// An operator's word on a stuck step.
-    SagaResolution { Done = "done", Failed = "failed" }
+    SagaResolution { Done, Failed }
 
     /// How a service gets its messages.
-    DeliveryMode { Push = "push", Pull = "pull" }
+    DeliveryMode { Push, Pull }
 
     /// What a dead letter does to its ordering key.
-    KeyOrdering { SkipDeadLetters = "skip_dead_letters", Strict = "strict" }
+    KeyOrdering { SkipDeadLetters, Strict }
 
     /// What the body of a pushed message holds.
-    BodyFormat { Envelope = "envelope", Content = "content" }
+    BodyFormat { Envelope, Content }
 
     /// How the `Idempotency-Key` header is written.
-    KeyForm { Bare = "bare", Quoted = "quoted" }
+    KeyForm { Bare, Quoted }
 
     /// How instances are checked.
-    HealthCheckKind { Http = "http", Tcp = "tcp", Ttl = "ttl", None = "none" }
+    HealthCheckKind { Http, Tcp, Ttl, None }
 
     /// How a service gets its messages, or that it is a topic.
-    ServiceMode { Push = "push", Pull = "pull", Topic = "topic" }
+    ServiceMode { Push, Pull, Topic }
 
     /// Health of a service.
-    ServiceStatus { Passing = "passing", Warning = "warning", Critical = "critical", Maintenance = "maintenance" }
+    ServiceStatus { Passing, Warning, Critical, Maintenance }
 
     /// Health of an instance.
-    HealthView { Passing = "passing", Warning = "warning", Critical = "critical" }
+    HealthView { Passing, Warning, Critical }
 
     /// Why deliveries to a service are paused.
-    PauseReason { Asked = "asked", Gone = "gone" }
+    PauseReason { Asked, Gone }
 
     /// Who has set a setting, a weight, or a field of a subscription, a schedule or an access rule. The value
     /// of a later one in this list overrides that of an earlier.
-    SettingOwner { Registration = "registration", Manifest = "manifest", Operator = "operator" }
+    SettingOwner { Registration, Manifest, Operator }
+
+    /// What a rule does with a call that it does not allow: `enforce` refuses it, and `report` only counts
+    /// it.
+    #[derive(Default)]
+    AccessMode { #[default] Enforce, Report }
+
+    /// Whether a message does a step of a saga, or undoes it.
+    SagaPhase { Action, Compensation }
 
     /// A group of nodes that replicate the same data.
-    Group { Control = "control", Messages = "messages" }
+    Group { Control, Messages }
+}
+
+impl AccessMode {
+    /// All modes.
+    pub const ALL: [Self; 2] = [Self::Enforce, Self::Report];
 }
 
 impl SettingOwner {

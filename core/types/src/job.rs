@@ -1,12 +1,14 @@
 //! The request that begins a job for many messages.
 
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 
 use crate::enums::{JobAction, OutOfOrder};
 use crate::id::{MessageId, ServiceName};
 use crate::time::Timestamp;
 
 /// A job for many messages.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({
@@ -22,78 +24,57 @@ pub struct JobInput {
     pub filter: JobFilter,
     /// Only to replay: whether to `send` or `skip` the dead letters that have an ordering key and are not
     /// strict. They would arrive after newer messages. Required if there are any.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub out_of_order: Option<OutOfOrder>,
     /// Maximum rate; default 100.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
     pub rate_per_second: Option<u32>,
     /// The reason for the audit log, 1 to 200 bytes; default: `Hub-Reason`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 200))]
     pub reason: Option<String>,
     /// Only count and show the messages, and change nothing.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub dry_run: Option<bool>,
 }
 
 /// Which messages: those that meet all conditions.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct JobFilter {
     /// For this target. To erase, a topic stands for its publications and their copies.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub service: Option<ServiceName>,
     /// From this sender.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub sender: Option<ServiceName>,
     /// Of this type.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub message_type: Option<String>,
     /// Of this tenant.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// Not for dead letters. To cancel: `pending` or `retrying`, both by default. To resend: `delivered` (the
     /// default), `cancelled`, `expired` or `discarded`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::MessageStatus>))]
     pub status: Option<String>,
     /// Dead letters only: dead for this reason.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::DeadReason>))]
     pub reason: Option<String>,
     /// Their `error_message`, the `error_class` of their last attempt, or the `target_reason` of a dead
     /// letter contains this text. Upper and lower case do not matter.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub error_contains: Option<String>,
     /// Dead letters only: with exactly this `error_message`; `none`: without one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// Dead letters only: with this `target_reason`, or one that fits the pattern which a group shows;
     /// `none`: without one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub target_reason: Option<String>,
     /// The target's last answer had this HTTP status.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 100, maximum = 999))]
     pub http_status: Option<u16>,
     /// Dead letters only: dead since this time or later.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub died_after: Option<Timestamp>,
     /// Dead letters only: dead since before this time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub died_before: Option<Timestamp>,
     /// Not for dead letters: accepted at this time or later.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub created_after: Option<Timestamp>,
     /// Not for dead letters: accepted before this time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub created_before: Option<Timestamp>,
     /// One of these messages; at most 1,000.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -101,6 +82,5 @@ pub struct JobFilter {
     pub ids: Vec<MessageId>,
     /// Only to erase: with this `metadata.correlation_id`. An erasure takes no `status`, `error_contains`,
     /// `http_status` or `ids`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub correlation_id: Option<String>,
 }

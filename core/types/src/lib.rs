@@ -3,6 +3,8 @@
 //!
 //! The Rust client compiles this crate, so it holds no state machine and depends on little.
 
+#![warn(missing_docs)]
+
 pub mod access;
 pub mod backoff;
 pub mod breaker;

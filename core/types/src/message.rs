@@ -4,17 +4,19 @@
 //! words, that only a newer node knows. A new field must be optional, since older nodes do not send it.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
+use serde_with::skip_serializing_none;
+use strum::{AsRefStr, Display};
 
 use crate::id::MessageId;
 use crate::origin::{SagaOrigin, ScheduleOrigin};
 use crate::time::Timestamp;
 
 /// A message with its current state.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct MessageView<'a> {
@@ -22,63 +24,44 @@ pub struct MessageView<'a> {
     #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
     pub id: MessageId,
     /// Sending service.
-    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub sender_service: Cow<'a, str>,
     /// Target service.
-    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub target_service: Cow<'a, str>,
     /// Type of the message.
-    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub message_type: Cow<'a, str>,
     /// Unchanged, as sent.
     #[cfg_attr(feature = "openapi", schema(value_type = Value))]
     pub content: Cow<'a, RawValue>,
     /// Unchanged, as sent.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]
     pub metadata: Option<Cow<'a, RawValue>>,
     /// True if the token may not see what the message says: `content` and the answers to its attempts are
     /// null, and `metadata` has only the `correlation_id`. A target does not see a message that is held, was
     /// dropped, or expired before any attempt.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[cfg_attr(feature = "openapi", schema(required = false))]
     pub contents_hidden: bool,
     /// When its content, its metadata and the answers to its attempts were erased. `contents_hidden` is then
     /// true.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub erased_at: Option<Timestamp>,
     /// Messages with higher priority go first.
     pub priority: u8,
     /// Messages with the same target and key are delivered one at a time, in order.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub ordering_key: Option<Cow<'a, str>>,
     /// On whose behalf it is sent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub tenant: Option<Cow<'a, str>>,
     /// The topic, if this is a subscriber's copy of a publication.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub topic: Option<Cow<'a, str>>,
     /// The publication that this is a copy of.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "uuid"))]
     pub publication_id: Option<MessageId>,
     /// The step, if a saga has sent it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub saga: Option<SagaOrigin>,
     /// The run, if a schedule has sent it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleOrigin>,
     /// The id of its trace, if it was sent with a `traceparent` or the hub records traces.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub trace_id: Option<Cow<'a, str>>,
     /// True if the hub keeps the target's response as `reply`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[cfg_attr(feature = "openapi", schema(required = false))]
     pub keep_reply: bool,
     /// Its current state.
     #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::MessageStatus))]
@@ -86,58 +69,43 @@ pub struct MessageView<'a> {
     /// Retries since acceptance or the last replay.
     pub retry_count: u32,
     /// When it was accepted.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
     pub created_at: Timestamp,
     /// When it reached a final state, or became a dead letter.
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime, required = true))]
+    #[cfg_attr(feature = "openapi", schema(required = true))]
+    #[serialize_always]
     pub processed_at: Option<Timestamp>,
     /// Why the last attempt failed, or why the hub gave up.
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, required = true))]
+    #[cfg_attr(feature = "openapi", schema(required = true))]
+    #[serialize_always]
     pub error_message: Option<Cow<'a, str>>,
     /// The time for which it was scheduled.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub deliver_at: Option<Timestamp>,
     /// No delivery attempt starts after this time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub expires_at: Option<Timestamp>,
     /// When the next attempt is due, which the target's circuit breaker may delay.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub retry_at: Option<Timestamp>,
     /// Why it is not tried before `retry_at`, unless that is its own schedule: `pause` (the target is
     /// paused), `circuit_breaker`, `retry_after` (all instances of the target asked for a pause) or
     /// `hub_fault` (this node cannot call them).
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::HeldBackBy>))]
     pub held_back_by: Option<Cow<'static, str>>,
     /// What it waits for. Left out of lists, and once the message has reached a final state.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<WaitingFor>,
     /// Retries that the sender allowed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub max_retries: Option<u8>,
     /// Why it is a dead letter.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::DeadReason>))]
     pub reason: Option<Cow<'a, str>>,
     /// What the target said when the last attempt failed, as text. Left out if the contents are hidden.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub target_reason: Option<String>,
     /// When it became a dead letter.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub dead_at: Option<Timestamp>,
     /// All attempts, oldest first. Left out of lists.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub attempts: Option<Vec<AttemptView>>,
     /// The target's response, once it has accepted or rejected a message with `keep_reply`. Left out of
     /// lists, and if the contents are hidden.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reply: Option<ReplyView>,
     /// The subscribers' copies, once a publication is fanned out. Left out of lists.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub copies: Option<Vec<CopyView>>,
 }
 
@@ -161,8 +129,9 @@ impl MessageView<'_> {
 }
 
 /// The state of a message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, AsRefStr, Display)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum MessageStatus {
     /// Waits for the decision of its transaction, or of its sender.
     Held,
@@ -184,6 +153,7 @@ pub enum MessageStatus {
     Discarded,
     /// A state that only a newer node knows.
     #[serde(untagged)]
+    #[strum(transparent)]
     Unknown(String),
 }
 
@@ -191,24 +161,7 @@ impl MessageStatus {
     /// Its name in JSON.
     #[must_use]
     pub fn as_str(&self) -> &str {
-        match self {
-            Self::Held => "held",
-            Self::Pending => "pending",
-            Self::Delivering => "delivering",
-            Self::Retrying => "retrying",
-            Self::Delivered => "delivered",
-            Self::Cancelled => "cancelled",
-            Self::Expired => "expired",
-            Self::DeadLetter => "dead_letter",
-            Self::Discarded => "discarded",
-            Self::Unknown(name) => name,
-        }
-    }
-}
-
-impl fmt::Display for MessageStatus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
+        self.as_ref()
     }
 }
 
@@ -224,7 +177,6 @@ pub struct AttemptView {
     #[cfg_attr(feature = "openapi", schema(required = true))]
     pub instance: Option<String>,
     /// When it started.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
     pub started_at: Timestamp,
     /// How long it took, in milliseconds.
     pub duration_ms: u32,
@@ -240,7 +192,7 @@ pub struct AttemptView {
     #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::ErrorClass>, required = true))]
     pub error_class: Option<Arc<str>>,
     /// First KiB of the answer's body, or all of a reply.
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, required = true))]
+    #[cfg_attr(feature = "openapi", schema(required = true))]
     pub response: Option<Arc<str>>,
 }
 
@@ -274,6 +226,7 @@ pub struct CopyView {
 }
 
 /// What became of a message while its sender waited.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct MessageOutcomeView {
@@ -284,17 +237,15 @@ pub struct MessageOutcomeView {
     #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::MessageStatus))]
     pub status: MessageStatus,
     /// When it was accepted.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
     pub created_at: Timestamp,
     /// The target's response, if it has accepted or rejected the message.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reply: Option<ReplyView>,
     /// Why it was not delivered.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub error_message: Option<String>,
 }
 
 /// What a message waits for.
+#[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct WaitingFor {
@@ -306,13 +257,10 @@ pub struct WaitingFor {
     #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::WaitReason))]
     pub reason: Cow<'static, str>,
     /// When the wait ends by itself; absent if something has to happen first.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub until: Option<Timestamp>,
     /// The reason as a sentence.
     pub explanation: String,
     /// A command that ends the wait, or shows more.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(example = "message-hub breakers reset character"))]
     pub action: Option<String>,
 }
@@ -349,7 +297,6 @@ pub struct MessagePage<'a> {
     /// Present if the search ran out of time before the page was full: it has covered the messages back to
     /// this time. It goes on at `next_cursor`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub searched_to: Option<Timestamp>,
 }
 
@@ -364,11 +311,9 @@ pub struct AcceptedView {
     #[cfg_attr(feature = "openapi", schema(value_type = String, example = "pending"))]
     pub status: MessageStatus,
     /// When it was accepted.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
     pub created_at: Timestamp,
     /// True when an earlier request with the same key had sent it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[cfg_attr(feature = "openapi", schema(required = false))]
     pub replayed: bool,
 }
 

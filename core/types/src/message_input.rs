@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
+use serde_with::skip_serializing_none;
 
 use crate::time::Timestamp;
 
@@ -32,11 +33,11 @@ pub struct MessageContext {
     /// When the sender wrote a message that it has held since, as in an outbox. `delay_seconds` and
     /// `ttl_seconds` count from then. A time in the future means now, and a repeat may have another.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub written_at: Option<Timestamp>,
 }
 
 /// A message to send.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({
@@ -46,73 +47,59 @@ pub struct MessageContext {
 })))]
 pub struct MessageInput {
     /// Sending service: the token's own, which is also the default.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(
         feature = "openapi",
         schema(min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")
     )]
     pub sender_service: Option<String>,
     /// Target service. Required, unless there is a `topic`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(
         feature = "openapi",
         schema(min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")
     )]
     pub target_service: Option<String>,
     /// Type of the message.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(required = true, value_type = String, min_length = 1, max_length = 100))]
     pub message_type: Option<String>,
     /// Any JSON; stored and delivered as is. By default at most 1 MiB, nested at most 128 levels deep.
-    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "serialize_json_text")]
+    #[serde(serialize_with = "serialize_json_text")]
     #[cfg_attr(feature = "openapi", schema(required = true, value_type = serde_json::Value))]
     pub content: Option<Arc<str>>,
     /// At most 64 entries and 16 KiB. Lists can filter by `correlation_id`, and subscriptions by any entry.
-    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "serialize_json_text")]
+    #[serde(serialize_with = "serialize_json_text")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]
     pub metadata: Option<Arc<str>>,
     /// Messages with higher priority go first within a target; default 4.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u8>, minimum = 0, maximum = 9))]
     pub priority: Option<i64>,
     /// The same as `deliver_at`, in seconds from now.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 31_536_000))]
     pub delay_seconds: Option<i64>,
     /// No delivery attempt starts before this time; at most a year ahead.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub deliver_at: Option<String>,
     /// The same as `expires_at`, in seconds from now.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 315_360_000))]
     pub ttl_seconds: Option<i64>,
     /// No delivery attempt starts after this time.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub expires_at: Option<String>,
     /// Retries after the first attempt; default: the service's setting, or else the hub's.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u8>, minimum = 0, maximum = 100))]
     pub max_retries: Option<i64>,
     /// This message's own idempotency key; default: the one in the header.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 255))]
     pub idempotency_key: Option<String>,
     /// The message is delivered only if this transaction commits. Not allowed in calls under `/transactions`,
     /// which already name the transaction.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(format = "uuid"))]
     pub transaction_id: Option<String>,
     /// Where to ask the sender for its decision. Required with `?hold=true`, and allowed only there.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<CheckInput>,
     /// How long to wait for the sender's decision before asking for it; default 60.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u32>, minimum = 1, maximum = 86_400))]
     pub check_after_seconds: Option<i64>,
     /// The topic to publish to, instead of a `target_service`. Each subscriber gets a copy.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(
         feature = "openapi",
         schema(min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")
@@ -120,15 +107,12 @@ pub struct MessageInput {
     pub topic: Option<String>,
     /// Messages with the same target and key are delivered one at a time, in the order of their acceptance.
     /// Not allowed with `deliver_at` or `delay_seconds`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 128))]
     pub ordering_key: Option<String>,
     /// Keep the target's response, up to 64 KiB of text, as the message's `reply`. Not allowed with a topic.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_reply: Option<bool>,
     /// On whose behalf it is sent, such as a customer. A tenant with few waiting messages goes before one
     /// with many. A repeat with the same idempotency key may have another.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 128))]
     pub tenant: Option<String>,
 }

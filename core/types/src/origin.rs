@@ -5,29 +5,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+pub use crate::enums::SagaPhase;
 use crate::id::{SagaId, ScheduleName, StepName};
-
-/// Whether a message does a step of a saga, or undoes it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum SagaPhase {
-    /// It does the step.
-    Action,
-    /// It undoes the step.
-    Compensation,
-}
-
-impl SagaPhase {
-    /// Its name in JSON.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Action => "action",
-            Self::Compensation => "compensation",
-        }
-    }
-}
 
 /// The step of a saga that a message belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,16 +40,15 @@ pub struct SagaContext {
     pub replies: Box<RawValue>,
     /// The steps whose reply the saga does not have, although there may have been one. Absent if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Vec<String>, required = false))]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<String>))]
     pub dropped_replies: Vec<StepName>,
     /// The values of the signals so far, by step. Only in a saga of which a step waits.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]
     pub signals: Option<Box<RawValue>>,
     /// Whether this step waits for a signal. Its compensation must then keep a late signal from taking
     /// effect.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[cfg_attr(feature = "openapi", schema(required = false))]
     pub waits: bool,
 }
 

@@ -1,10 +1,12 @@
 //! What a relay tells the hub about its outbox table.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::id::ServiceName;
 
 /// The state of one relay. It holds nothing of what the rows say.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"relay_id": "5f0c", "service": "character", "rows": 3, "refused_rows": 1, "oldest_seconds": 12, "failing_seconds": 0, "stopped": false})))]
@@ -12,14 +14,11 @@ pub struct RelayReportInput {
     /// New with each start of the relay; 1 to 100 bytes.
     pub relay_id: String,
     /// The sender of the rows; by default the service of the token.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub service: Option<ServiceName>,
     /// The same for all relays of a table; 1 to 100 bytes. Left out until the relay has read the table.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table_id: Option<String>,
     /// Tells the table's server from its copies, and may change with a restart; 1 to 100 bytes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_id: Option<String>,
     /// The rows in the table. A relay counts up to 10,000.
     pub rows: u32,
@@ -49,7 +48,7 @@ pub struct RelayReportBody {
     pub report: RelayReportInput,
     /// What a bridge could not carry since its last report.
     // Nodes before 0.6 ignore it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub refusals: Option<BridgeRefusals>,
 }
 
@@ -68,7 +67,7 @@ pub struct BridgeRefusals {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RelayReportView {
     /// Another service whose relay reads the same table.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub shared_with: Option<ServiceName>,
 }

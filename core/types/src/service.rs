@@ -1,11 +1,13 @@
 //! The requests about services.
 
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 
 use crate::id::InstanceId;
 use crate::service_settings::ServiceSettings;
 
 /// A service to register, or to update. `{"name", "url"}` is enough.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"name": "inventory", "url": "http://10.0.0.5:9000"})))]
@@ -17,20 +19,17 @@ pub struct RegistrationInput {
     )]
     pub name: String,
     /// Short form for a single instance with this URL.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 2048))]
     pub url: Option<String>,
     /// Its instances; those not named here stay as they are.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "openapi", schema(required = false, max_items = 1000))]
+    #[cfg_attr(feature = "openapi", schema(max_items = 1000))]
     pub instances: Vec<InstanceInput>,
     /// Names the manifest that manages it. If left out, an existing service keeps its label.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 100))]
     pub label: Option<String>,
     /// Base64 of 24 to 64 bytes, with or without `whsec_` before it. A new service gets this secret instead
     /// of a random one. For an existing service, it must be one of its valid secrets.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub signing_secret: Option<String>,
     /// Its settings.
     #[serde(flatten)]
@@ -39,11 +38,11 @@ pub struct RegistrationInput {
 }
 
 /// An instance of a service.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct InstanceInput {
     /// Unique within the service; derived from the URL if left out.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$"))]
     pub id: Option<InstanceId>,
     /// Base URL: `http` or `https`, without credentials, query or fragment.
@@ -53,7 +52,6 @@ pub struct InstanceInput {
     )]
     pub url: String,
     /// Share of the deliveries; 100 unless another owner has set it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 1000))]
     pub weight: Option<u16>,
 }

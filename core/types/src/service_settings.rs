@@ -7,17 +7,18 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
+use serde_with::skip_serializing_none;
 
 use crate::breaker::BreakerInput;
 use crate::enums::{BodyFormat, DeliveryMode, HealthCheckKind, KeyForm, KeyOrdering};
 
 /// Settings of a service. Each is optional.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(as = ServiceSettingsInput, example = json!({"delivery": {"max_concurrency": 2}})))]
 pub struct ServiceSettings {
     /// Version of the service, for information.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 100))]
     pub version: Option<String>,
     /// How messages are delivered.
@@ -42,15 +43,12 @@ pub struct ServiceSettings {
     #[cfg_attr(feature = "openapi", schema(value_type = Option<BreakerInput>))]
     pub breaker: BreakerInput,
     /// The message types it accepts; all if empty.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(max_items = 100))]
     pub message_types: Option<Vec<String>>,
     /// Any information for users and tools.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]
     pub metadata: Option<Metadata>,
     /// Tags for filters.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(max_items = 50))]
     pub tags: Option<Vec<String>>,
 }
@@ -63,125 +61,103 @@ fn is_unset<T: Default + PartialEq>(section: &T) -> bool {
 }
 
 /// How messages are delivered.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DeliveryInput {
     /// `push` (the default): the hub calls an instance. `pull`: consumers call `receive`, and the service has
     /// no instances, health check, breaker or rate.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<DeliveryMode>,
     /// Appended to the instance's URL; default `/messages`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 1024, pattern = "^/"))]
     pub path: Option<String>,
     /// Timeout of a delivery attempt, in milliseconds; default 10,000.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 100, maximum = 300_000))]
     pub timeout_ms: Option<u32>,
     /// Most concurrent attempts from one node. Below this, the hub finds out what the service can take. The
     /// default is the nodes' `delivery.default_max_concurrency`: 10,000, or 200 in a cluster that was founded
     /// before version 0.5.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
     pub max_concurrency: Option<u16>,
     /// Deliveries at a time on one node that the service can always take; default 1. The adaptive limit never
     /// falls below it, but `Retry-After` and the circuit breaker still stop deliveries.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
     pub min_concurrency: Option<u16>,
     /// Additional headers for every delivery. The value `(hidden)` leaves a registered one as it is.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<BTreeMap<String, String>>))]
     pub headers: Option<Headers>,
     /// Seconds after which an undelivered message becomes a dead letter; default 7 days.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 31_536_000))]
     pub max_age_s: Option<u32>,
     /// Most deliveries a second, from all nodes together; unlimited if left out. Messages above the limit
     /// wait, and use up no attempts. Only a patch may give 0, which lifts the limit that others have set.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 100_000))]
     pub rate_per_second: Option<u32>,
     /// Most messages of one tenant that are in progress at a time, in the whole cluster; unlimited if left
     /// out. Its other messages wait. Only a patch may give 0, which lifts the limit that others have set.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 10_000))]
     pub tenant_concurrency: Option<u16>,
     /// How the `Idempotency-Key` header is written: `bare` (the default), or `quoted`, as the IETF's draft
     /// asks for.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: Option<KeyForm>,
     /// `envelope` (the default): the body is the whole message. `content`: it is only the content, and the
     /// other fields are `ce-*` headers, as CloudEvents has them.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<BodyFormat>,
     /// `skip_dead_letters` (the default of a new service): an ordering key goes on past a dead letter.
     /// `strict`: it waits until that is replayed, replaced or discarded. Applies to messages that are
     /// accepted from now on.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ordering: Option<KeyOrdering>,
 }
 
 /// How failed deliveries are retried. The delay is `uniform(0, min(cap, base·2^n))`.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RetryInput {
     /// First step in milliseconds; default 1,000.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 3_600_000))]
     pub base_ms: Option<u32>,
     /// Longest step in milliseconds; default 1 h.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 86_400_000))]
     pub cap_ms: Option<u32>,
     /// Retries after the first attempt; default `MAX_RETRIES`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 100))]
     pub max_retries: Option<u8>,
     /// Additional status codes (300 to 499) that are retried.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(max_items = 64))]
     pub retry_on: Option<Vec<u16>>,
     /// Status codes (300 to 599) that make a dead letter at once.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(max_items = 64))]
     pub never_on: Option<Vec<u16>>,
 }
 
 /// How instances are checked.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct HealthCheckInput {
     /// `http`, `tcp` (a connection is enough), `ttl` (the instance sends heartbeats) or `none`; default
     /// `http` when anything else is given here.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<HealthCheckKind>,
     /// Path for `http`; default `/health`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 1024, pattern = "^/"))]
     pub path: Option<String>,
     /// Seconds between checks, or between heartbeats; default 10.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 3600))]
     pub interval_s: Option<u32>,
     /// Seconds until a check counts as failed; default 2.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 60))]
     pub timeout_s: Option<u32>,
     /// Successful checks in a row before it is passing; default 2.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 100))]
     pub healthy: Option<u8>,
     /// Failed checks or missing heartbeats in a row before it is critical; default 3.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 100))]
     pub unhealthy: Option<u8>,
     /// Seconds after which an instance that stays critical is removed; never if left out.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 2_592_000))]
     pub deregister_after_s: Option<u32>,
     /// Headers of `http` checks; those of deliveries when left out.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<BTreeMap<String, String>>))]
     pub headers: Option<Headers>,
 }

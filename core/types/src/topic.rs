@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::time::Timestamp;
 
@@ -36,6 +37,7 @@ pub struct SubscriptionInput {
 }
 
 /// Which publications a subscriber gets. A publication must pass both filters.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = SubscriptionInput))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"message_types": ["order.*"], "metadata": {"region": ["eu"]}})))]
@@ -46,15 +48,11 @@ pub struct SubscribeInput {
     pub subscription: SubscriptionInput,
     /// Starts a backfill: the subscriber also gets the stored publications that were accepted at this time or
     /// later, unless it has had them. Needs the scope `topics:manage`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub since: Option<Timestamp>,
     /// With `since`: the maximum rate of the backfill; default 1,000.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
     pub rate_per_second: Option<u32>,
     /// Change nothing, and show the subscription as it would be. With `since`, count the publications, too.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub dry_run: Option<bool>,
 }
 
@@ -80,7 +78,6 @@ pub struct BackfillView {
     /// Its number among the jobs on messages.
     pub job: u64,
     /// It takes the publications that were accepted at this time or later.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
     pub since: Timestamp,
     /// `running`, `waiting` for room in the subscriber's backlog, `stopping`, `stopped` or `finished`.
     pub status: String,
@@ -116,6 +113,7 @@ pub struct BackfillPreview {
 }
 
 /// The subscription of a service to a topic.
+#[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SubscriptionView {
@@ -126,34 +124,26 @@ pub struct SubscriptionView {
     /// Each named entry of the metadata must have one of the listed values.
     pub metadata: BTreeMap<String, Vec<String>>,
     /// Names the manifest that manages it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
     /// Who has set `subscribed`, `message_types` and each `metadata.NAME`: `registration`, `manifest` or
     /// `operator`. Absent until the upgrade to 0.7 is finished.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub owners: Option<BTreeMap<String, String>>,
     /// By owner: the values that another owner overrides.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Object, required = false))]
+    #[cfg_attr(feature = "openapi", schema(value_type = Object))]
     pub overridden: BTreeMap<String, SubscriptionValues>,
     /// One sentence for each part of a change that another owner overrides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "openapi", schema(required = false))]
     pub warnings: Vec<String>,
     /// True if the topic's access rule does not allow the subscriber, which then gets no copies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[cfg_attr(feature = "openapi", schema(required = false))]
     pub denied: bool,
     /// Its last backfill, while the hub remembers the job.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub backfill: Option<BackfillView>,
     /// The result of a dry run.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub preview: Option<BackfillPreview>,
     /// Set if the request's `since` reaches further back than the history. Any publications before this time
     /// are deleted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub history_since: Option<Timestamp>,
 }
 
@@ -171,7 +161,6 @@ pub struct TopicView {
     /// Its subscriptions, sorted by service.
     pub subscriptions: Vec<SubscriptionView>,
     /// When it was created.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
     pub created_at: Timestamp,
 }
 

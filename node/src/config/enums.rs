@@ -1,58 +1,34 @@
 //! Settings with a fixed set of values.
 
 use std::io::IsTerminal;
+use std::str::FromStr;
+
+use strum::{EnumString, VariantNames};
 
 use super::value::{Raw, Setting, ValueKind};
 
-macro_rules! words {
-    ($($(#[$doc:meta])* $type:ident { $($(#[$word_doc:meta])* $name:ident = $word:literal),* $(,)? })*) => {$(
-        $(#[$doc])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum $type {
-            $($(#[$word_doc])* $name,)*
-        }
-
-        impl $type {
-            /// Its name in the configuration.
-            #[must_use]
-            pub const fn as_str(self) -> &'static str {
-                match self {
-                    $(Self::$name => $word,)*
-                }
-            }
-        }
-
-        impl Setting for $type {
-            const FORM: ValueKind = ValueKind::Text;
-            fn parse(raw: &Raw) -> Result<Self, String> {
-                match raw.text().to_ascii_lowercase().as_str() {
-                    $($word => Ok(Self::$name),)*
-                    _ => Err(format!("must be one of {}", [$($word),*].join(", "))),
-                }
-            }
-        }
-    )*};
+/// The format of log lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString, VariantNames)]
+#[strum(serialize_all = "snake_case")]
+pub enum LogFormat {
+    /// Text on a terminal, JSON elsewhere.
+    Auto,
+    /// For people to read.
+    Text,
+    /// One JSON object per line.
+    Json,
 }
 
-words! {
-    /// The format of log lines.
-    LogFormat {
-        /// Text on a terminal, JSON elsewhere.
-        Auto = "auto",
-        /// For people to read.
-        Text = "text",
-        /// One JSON object per line.
-        Json = "json",
-    }
-    /// Heartbeat and election times of both raft groups.
-    RaftProfile {
-        /// Heartbeat 50 ms, election 200-400 ms.
-        Default = "default",
-        /// Heartbeat 50 ms, election 150-250 ms: a quiet network and machines that are not overloaded.
-        Fast = "fast",
-        /// Heartbeat 500 ms, election 2-4 s: between sites.
-        Wan = "wan",
-    }
+/// Heartbeat and election times of both raft groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString, VariantNames)]
+#[strum(serialize_all = "snake_case")]
+pub enum RaftProfile {
+    /// Heartbeat 50 ms, election 200-400 ms.
+    Default,
+    /// Heartbeat 50 ms, election 150-250 ms: a quiet network and machines that are not overloaded.
+    Fast,
+    /// Heartbeat 500 ms, election 2-4 s: between sites.
+    Wan,
 }
 
 impl LogFormat {
@@ -65,4 +41,22 @@ impl LogFormat {
             Self::Json => true,
         }
     }
+}
+
+impl Setting for LogFormat {
+    const FORM: ValueKind = ValueKind::Text;
+    fn parse(raw: &Raw) -> Result<Self, String> {
+        parse_word(raw)
+    }
+}
+
+impl Setting for RaftProfile {
+    const FORM: ValueKind = ValueKind::Text;
+    fn parse(raw: &Raw) -> Result<Self, String> {
+        parse_word(raw)
+    }
+}
+
+fn parse_word<T: FromStr + VariantNames>(raw: &Raw) -> Result<T, String> {
+    raw.text().to_ascii_lowercase().parse().map_err(|_| format!("must be one of {}", T::VARIANTS.join(", ")))
 }

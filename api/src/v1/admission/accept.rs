@@ -12,6 +12,7 @@ use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, Consistency, StoreErro
 use hub_core::time::Timestamp;
 use hub_types::message::WaitingFor;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::held_limit::held_refusals;
@@ -24,6 +25,7 @@ const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 
 /// A message that was accepted.
 // The client's type of this name is released, so it cannot get new fields.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct AcceptedView {
     /// Its id.
@@ -34,25 +36,19 @@ pub struct AcceptedView {
     #[schema(value_type = crate::enums::MessageStatus)]
     pub status: Status,
     /// When it was accepted.
-    #[schema(value_type = String, format = DateTime)]
     pub created_at: Timestamp,
     /// True when an earlier request with the same key had sent it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
     pub replayed: bool,
     /// True for a repeat whose message has ended and is deleted. How it ended is unknown, and `status` is
     /// that of the first response.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
     pub deleted: bool,
     /// After a `wait`: why the last attempt failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub error_message: Option<String>,
     /// After a `wait`: what the target said when the last attempt failed. Needs the scope `messages:read`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub target_reason: Option<String>,
     /// After a `wait` that has timed out: what the message waits for. Needs the scope `messages:read`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<Box<WaitingFor>>,
 }
 

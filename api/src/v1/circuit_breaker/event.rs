@@ -5,6 +5,7 @@ use std::sync::Arc;
 use hub_core::breaker::{Initiator, Mode, Record, Transition, TransitionReason};
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::view::{ModeView, StateView};
@@ -50,10 +51,10 @@ pub enum EventSource {
 }
 
 /// One change of a breaker.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub struct BreakerEvent {
     /// When it happened.
-    #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
     /// The breaker's epoch after the change.
     pub epoch: u64,
@@ -64,26 +65,18 @@ pub struct BreakerEvent {
     /// Why.
     pub why: EventWhy,
     /// The mode that was set, or that ended.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<ModeView>,
     /// Number of nodes that voted the target unhealthy.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub unhealthy: Option<u32>,
     /// Number of nodes that objected.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub objections: Option<u32>,
     /// By whom.
     pub by: EventSource,
     /// The node.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub node_id: Option<u64>,
     /// The operator.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub actor: Option<Arc<str>>,
     /// Why, in the operator's words.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub reason: Option<Arc<str>>,
 }
 

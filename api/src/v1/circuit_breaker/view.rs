@@ -9,6 +9,7 @@ use hub_core::port::Backlog;
 use hub_core::time::Timestamp;
 use hub_types::breaker::BreakerSettings;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::window::{CauseView, CountsView, WindowView};
@@ -109,6 +110,7 @@ impl EffectiveState {
 }
 
 /// A service's breaker.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub struct BreakerView {
     /// The service.
@@ -119,38 +121,24 @@ pub struct BreakerView {
     /// What applies at this moment, from `state`, `mode` and the time.
     pub effective_state: EffectiveState,
     /// When the next delivery may be tried; absent while the breaker is closed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub retry_at: Option<Timestamp>,
     /// When the breaker opened; absent while it is closed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub opened_at: Option<Timestamp>,
     /// Who decides whether deliveries go out.
     pub mode: ModeView,
     /// When the mode ends and `auto` applies again.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub mode_until: Option<Timestamp>,
     /// The operator who set the current mode.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub actor: Option<Arc<str>>,
     /// Why, in the operator's words.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub reason: Option<Arc<str>>,
     /// Failures in the evidence that decided the last transition.
     pub failure_count: u32,
     /// Openings without a long enough healthy period in between. Each one makes the next last longer.
     pub trip_count: u32,
     /// Newest failure that was reported.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub last_failure_time: Option<Timestamp>,
     /// Newest success that was reported.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub last_success_time: Option<Timestamp>,
     /// Rises with each change; also sent as `ETag`. 0: the breaker has never changed.
     pub epoch: u64,
@@ -192,6 +180,7 @@ pub struct BreakerPage {
 }
 
 /// A service's breaker with the evidence behind its state.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub struct BreakerDetail {
     /// The breaker.
@@ -203,11 +192,8 @@ pub struct BreakerDetail {
     /// no vote.
     pub votes: Vec<VoteView>,
     /// When the votes are counted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub decide_at: Option<Timestamp>,
     /// The current probe, while the breaker is half open.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub probe: Option<ProbeView>,
     /// Probes that succeeded since the last failure.
     pub successes: u32,
@@ -216,7 +202,6 @@ pub struct BreakerDetail {
     /// Failures in the windows of the nodes that answered.
     pub live_failure_count: u32,
     /// The messages for the target; absent while the message store does not answer.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub backlog: Option<BreakerBacklog>,
 }
 
@@ -284,6 +269,7 @@ pub enum StandView {
 }
 
 /// One node's vote on the target.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub struct VoteView {
     /// The node.
@@ -291,14 +277,10 @@ pub struct VoteView {
     /// A vote for or against opening the breaker.
     pub stand: StandView,
     /// Why the node votes for opening.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<CauseView>,
     /// When the node voted.
-    #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
     /// The first failure behind a vote for opening, or the newest success behind a vote against it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub since: Option<Timestamp>,
     /// The calls behind the vote.
     pub counts: CountsView,
@@ -322,10 +304,8 @@ pub struct ProbeView {
     /// The node that may send it.
     pub node_id: u64,
     /// When the node was allowed to send it.
-    #[schema(value_type = String, format = DateTime)]
     pub granted_at: Timestamp,
     /// When its lease ends, whether or not a result was reported.
-    #[schema(value_type = String, format = DateTime)]
     pub lease_until: Timestamp,
 }
 
@@ -344,7 +324,6 @@ pub struct BreakerBacklog {
     pub in_flight: u64,
     /// When the oldest of these messages was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub oldest: Option<Timestamp>,
 }
 

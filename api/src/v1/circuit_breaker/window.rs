@@ -6,6 +6,7 @@ use hub_core::outlier::Cooldown;
 use hub_core::port::PeerWindow;
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 /// Whether a node's window is known.
@@ -24,6 +25,7 @@ pub enum WindowStatus {
 
 /// One node's view of the target, from its own calls. A node stops sending as soon as it calls the target
 /// unhealthy. Unless `status` is `seen`, only `node_id` and `status` are present.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub struct WindowView {
     /// The node.
@@ -31,25 +33,16 @@ pub struct WindowView {
     /// Whether the node's window is known.
     pub status: WindowStatus,
     /// Why the node calls the target unhealthy; absent if it does not.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub unhealthy: Option<CauseView>,
     /// Since when the node has seen failures, if it calls the target unhealthy.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub since: Option<Timestamp>,
     /// The node's calls in the window.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub counts: Option<CountsView>,
     /// Its newest success.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub last_success_time: Option<Timestamp>,
     /// Its newest failure.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub last_failure_time: Option<Timestamp>,
     /// Most concurrent deliveries from this node.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u16>,
     /// Instances to which the node sends nothing for a while. To end that, reset the breaker.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -62,7 +55,6 @@ pub struct RestView {
     /// The instance.
     pub instance: String,
     /// Until when.
-    #[schema(value_type = String, format = DateTime)]
     pub until: Timestamp,
     /// `retry_after`: the instance asked for a pause. `hub_fault`: the node could not call it because of a
     /// fault of its own.

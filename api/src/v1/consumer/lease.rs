@@ -8,13 +8,12 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use hub_core::delivery::{
-    Ack, ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome, Settlement, Snooze, Unreadable,
+    Ack, ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome, Settlement, Unreadable,
 };
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Summary};
 use hub_core::port::Consistency;
-use hub_core::saga::Cause;
 use hub_types::consumer::{ExtendInput, NackBody};
 use utoipa::ToSchema;
 
@@ -63,7 +62,8 @@ pub(super) async fn nack(
         json::read_valid(&body.bytes, read_nack)?;
     let delay = delay_seconds.map(|seconds| Duration::from_secs(seconds.into()));
     let unreadable = change.headers.get(Unreadable::HEADER).map(|value| Unreadable::parse(value.as_bytes()));
-    let snooze = snooze && Snooze::is_allowed(id, hub.view.with(|state| state.formats));
+    // A test message must end with its first attempt.
+    let snooze = snooze && !id.is_test();
     let nack = Nack { delay, reject, snooze, unreadable, reason: reason.map(Arc::from) };
 
     let deadline = hub.deadline();
@@ -169,7 +169,7 @@ pub(super) async fn extend(
     let cause = hub.view.with(|state| state.sagas.by_message().get(&id)?.interruption(hub.clock.now()));
     Ok(Json(LeaseView {
         lease_until: Some(until),
-        saga_cause: cause.map(Cause::as_str),
+        saga_cause: cause.map(<&str>::from),
         ..LeaseView::new(id, Status::Delivering)
     }))
 }

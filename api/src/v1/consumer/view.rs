@@ -4,10 +4,12 @@ use hub_core::id::MessageId;
 use hub_core::message::Status;
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 /// A message after an ack, a nack or an extension of its lease.
 // The client's type of this name is released, so it cannot get the fields about sagas.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub(super) struct LeaseView {
     /// Its id.
@@ -17,21 +19,16 @@ pub(super) struct LeaseView {
     #[schema(value_type = crate::enums::MessageStatus)]
     pub(super) status: &'static str,
     /// When the retry is due.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub(super) retry_at: Option<Timestamp>,
     /// When the lease ends.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub(super) lease_until: Option<Timestamp>,
     /// After an extension: the message's saga waits only for this attempt to end, and then compensates for
     /// this cause. Stop the work if you can, and ack or nack the message.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::SagaCause>)]
     pub(super) saga_cause: Option<&'static str>,
     /// After an ack: what its sender will not get, such as a reply for which its saga has no room.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, value_type = Vec<String>)]
+    #[schema(value_type = Vec<String>)]
     pub(super) warnings: Vec<&'static str>,
 }
 

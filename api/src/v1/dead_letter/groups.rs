@@ -41,16 +41,14 @@ pub struct DeadLetterGroups {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DeadLetterGroup {
     /// The service that they were for.
-    #[schema(value_type = String)]
     pub service: Arc<str>,
     /// Why the hub gave up.
     #[schema(value_type = crate::enums::DeadReason)]
     pub reason: Arc<str>,
     /// The last error; null if no attempt was made.
-    #[schema(value_type = Option<String>, required = true, example = "could not connect to the target")]
+    #[schema(required = true, example = "could not connect to the target")]
     pub error_message: Option<Arc<str>>,
     /// Their type.
-    #[schema(value_type = String)]
     pub message_type: Arc<str>,
     /// What the target has said in its last response or nack; null if nothing, or if the caller may not read
     /// contents. If their reasons differ in numbers or ids, this pattern has `<*>` in those places.
@@ -59,10 +57,8 @@ pub struct DeadLetterGroup {
     /// How many there are.
     pub count: u64,
     /// When the first of them became a dead letter.
-    #[schema(value_type = String, format = DateTime)]
     pub oldest: Timestamp,
     /// When the last of them did.
-    #[schema(value_type = String, format = DateTime)]
     pub newest: Timestamp,
     /// One of them, as an example: the message that was accepted last.
     #[schema(value_type = String, format = "uuid")]
@@ -76,16 +72,14 @@ pub struct DeadLetterGroup {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DeadLetterFilter {
     /// `service`.
-    #[schema(value_type = String)]
     pub service: Arc<str>,
     /// `reason`.
     #[schema(value_type = crate::enums::DeadReason)]
     pub reason: Arc<str>,
     /// `error`.
-    #[schema(value_type = String, example = "could not connect to the target")]
+    #[schema(example = "could not connect to the target")]
     pub error: Arc<str>,
     /// `message_type`.
-    #[schema(value_type = String)]
     pub message_type: Arc<str>,
     /// `target_reason`; left out if the caller may not read contents.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -129,7 +123,7 @@ pub(super) struct CauseFilter {
 
 impl CauseFilter {
     pub(super) fn from_params(params: &mut Params, caller: &Caller) -> Result<Self, Problem> {
-        let reason = params.parsed("reason", &one_of(DeadReason::ALL.map(DeadReason::as_str)));
+        let reason = params.parsed("reason", &one_of(DeadReason::ALL.map(<&str>::from)));
         let [error, target_reason] =
             ["error", "target_reason"].map(|name| params.text(name).map(|text| exact_cause(&text)));
 

@@ -92,8 +92,7 @@ fn read(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Option<JobInput> {
         reader.invalid("filter", "is required: say which messages");
     }
 
-    let out_of_order =
-        reader.choice("out_of_order", &[OutOfOrder::Send, OutOfOrder::Skip], OutOfOrder::as_str);
+    let out_of_order = reader.choice("out_of_order", &[OutOfOrder::Send, OutOfOrder::Skip], <&str>::from);
     if out_of_order.is_some() && action.is_some_and(|action| action != JobAction::Replay) {
         reader.invalid("out_of_order", "works only with the action replay");
     }
@@ -123,18 +122,18 @@ fn filter(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> JobFilter {
     // The fields of the other kind stay unread, and so count as unknown.
     let of_kind = match kind {
         JobKind::DeadLetters => {
-            let valid = format!("must be {}", one_of(DeadReason::ALL.map(DeadReason::as_str)));
+            let valid = format!("must be {}", one_of(DeadReason::ALL.map(<&str>::from)));
             JobFilter {
-                reason: parsed(reader, "reason", &valid).map(DeadReason::as_str).map(String::from),
+                reason: parsed(reader, "reason", &valid).map(|reason: DeadReason| reason.into_str().into()),
                 died_after: reader.parsed("died_after"),
                 died_before: reader.parsed("died_before"),
                 ..JobFilter::default()
             }
         }
         JobKind::Messages => {
-            let valid = format!("must be {}", one_of(Status::ALL.map(Status::as_str)));
+            let valid = format!("must be {}", one_of(Status::ALL.map(<&str>::from)));
             JobFilter {
-                status: parsed(reader, "status", &valid).map(Status::as_str).map(String::from),
+                status: parsed(reader, "status", &valid).map(|status: Status| status.to_string()),
                 created_after: reader.parsed("created_after"),
                 created_before: reader.parsed("created_before"),
                 ..JobFilter::default()

@@ -8,6 +8,7 @@ use hub_core::target_reason::NONE;
 use hub_core::time::Timestamp;
 use hub_types::job::JobFilter;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::v1::message::MessageView;
@@ -39,15 +40,14 @@ fn filter_view(spec: &JobSpec) -> JobFilter {
 }
 
 /// What a job would take now.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub struct JobPreview<'a> {
     /// How many messages match, counted up to 10,000.
     pub matched: u64,
     /// How many sagas an erasure takes besides, each with all its messages.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub sagas: Option<u64>,
     /// For a replay: how many of the matches would arrive after newer messages of their ordering key.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub out_of_order: Option<u64>,
     /// Whether there may be more than were counted.
     pub more: bool,
@@ -57,12 +57,9 @@ pub struct JobPreview<'a> {
     pub excluded: Vec<JobExclusion>,
     /// Pass this as `died_before` or `created_before`, so that the job takes nothing that came after this
     /// preview.
-    #[schema(value_type = String, format = DateTime)]
     pub cutoff: Timestamp,
     /// Set if the filter of a resend reaches further back than the history. Messages that ended before this
     /// time are deleted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub history_since: Option<Timestamp>,
 }
 
@@ -71,10 +68,9 @@ pub struct JobPreview<'a> {
 pub struct JobExclusion {
     /// `unreleased`, `expired`, `saga`, `ordered`, `out_of_order`, `resent`, `topic_copy`, `erased`, `open`,
     /// `dead_letter`, `open_saga` or `damaged`.
-    #[schema(value_type = String, example = "unreleased")]
+    #[schema(example = "unreleased")]
     pub reason: &'static str,
     /// The reason as readable text.
-    #[schema(value_type = String)]
     pub explanation: &'static str,
     /// How many there are.
     pub count: u64,
@@ -84,6 +80,7 @@ pub struct JobExclusion {
 }
 
 /// A job.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub struct JobView {
     /// Its number.
@@ -94,7 +91,6 @@ pub struct JobView {
     /// Which messages it takes.
     pub filter: JobFilter,
     /// The service that gets the copies of a backfill.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub subscriber: Option<String>,
     /// Maximum rate.
     pub rate_per_second: u32,
@@ -103,10 +99,10 @@ pub struct JobView {
     #[schema(value_type = crate::enums::JobStatus)]
     pub status: &'static str,
     /// The service that it waits for.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
     /// How many messages there were when it began; null until they are counted.
     #[schema(required = true)]
+    #[serialize_always]
     pub matched: Option<u64>,
     /// Messages that it has dealt with.
     pub done: u64,
@@ -117,24 +113,17 @@ pub struct JobView {
     pub failed: u64,
     /// Messages that it has not gone through; null until they are counted.
     #[schema(required = true)]
+    #[serialize_always]
     pub remaining: Option<u64>,
     /// Who began it.
-    #[schema(value_type = String)]
     pub started_by: Arc<str>,
     /// When it began. It skips messages that died later.
-    #[schema(value_type = String, format = DateTime)]
     pub started_at: Timestamp,
     /// Why.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub reason: Option<Arc<str>>,
     /// Who stopped it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub stopped_by: Option<Arc<str>>,
     /// When it ended.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub ended_at: Option<Timestamp>,
 }
 

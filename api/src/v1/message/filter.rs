@@ -62,7 +62,7 @@ pub(crate) async fn list_query(
     let filter = Filter {
         status: match status {
             Some(only) => Some(only),
-            None => params.parsed("status", &one_of(Status::ALL.map(Status::as_str))),
+            None => params.parsed("status", &one_of(Status::ALL.map(<&str>::from))),
         },
         target: params.parsed(target, NAME),
         sender: params.parsed("sender_service", NAME),

@@ -169,7 +169,6 @@ pub struct HeldView {
     /// `true` after a discard if the store has lost writes since the message was accepted: it may have been
     /// released and delivered.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
     pub may_have_arrived: bool,
 }
 

@@ -18,6 +18,7 @@ use hub_core::transaction::{self, TransactionId};
 use hub_types::command;
 use hub_types::enums::OutboxStatus;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::current_stats::Polls;
@@ -33,6 +34,7 @@ use crate::v1::stats::OutboxView;
 pub(super) const SLOW_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// Something that is wrong, or that an operator should know.
+#[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Finding {
     /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`,
@@ -42,19 +44,16 @@ pub struct Finding {
     /// `unknown_transactions`, `other_team` (only for a manager), or what messages wait for:
     /// `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `tenant_paused` or
     /// `tenant_limit`.
-    #[schema(value_type = String, example = "circuit_breaker")]
+    #[schema(example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.
     pub severity: Severity,
     /// The service that it is about.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub service: Option<ServiceName>,
     /// The node that it is about.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
     /// With `refused`: the error code of the refusals.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(example = "HUB-1103")]
     pub code: Option<String>,
     /// How many messages it concerns.
@@ -62,20 +61,15 @@ pub struct Finding {
     /// With `data_loss`: the committed transactions that are known to have lost a message. With
     /// `unknown_transactions`: at most 100 of these.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, value_type = Vec<String>)]
+    #[schema(value_type = Vec<String>)]
     pub transactions: Vec<TransactionId>,
     /// Since when, if that is known.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub since: Option<Timestamp>,
     /// When it ends by itself; absent if something has to happen first.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub until: Option<Timestamp>,
     /// What is wrong, in one sentence.
     pub explanation: String,
     /// A command that helps, or shows more.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(example = "message-hub breakers reset orders")]
     pub action: Option<String>,
 }

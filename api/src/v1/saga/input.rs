@@ -352,7 +352,7 @@ pub(super) fn read_resolve(reader: &mut Reader<'_, '_, '_>) -> SagaResolveInput 
 
     SagaResolveInput {
         outcome: reader
-            .required("outcome", |reader, name| reader.choice(name, &outcomes, SagaResolution::as_str))
+            .required("outcome", |reader, name| reader.choice(name, &outcomes, <&str>::from))
             .unwrap_or(SagaResolution::Failed),
         note: read_note(reader),
         step: reader.parsed("step"),

@@ -63,7 +63,7 @@ impl SagaFilter {
 
     fn is_for_open_sagas(&self) -> bool {
         match self.status.as_deref() {
-            Some(status) => Status::OPEN.map(Status::as_str).contains(&status),
+            Some(status) => Status::OPEN.map(<&str>::from).contains(&status),
             None => self.idempotency_key.is_none(),
         }
     }

@@ -8,6 +8,7 @@ use hub_core::time::Timestamp;
 use hub_types::command;
 use serde::Serialize;
 use serde_json::value::RawValue;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::enums::SagaResolution;
@@ -16,6 +17,7 @@ use crate::problem::Problem;
 use crate::v1::message::{WaitingFor, breaker_blocker, service_blocker};
 
 /// A saga.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct SagaView<'a> {
     /// Its id.
@@ -30,51 +32,35 @@ pub(super) struct SagaView<'a> {
     #[schema(required = false)]
     sender_service: &'a str,
     /// Its name among the sagas of that service.
-    #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a str>,
     /// The idempotency key that it was started with.
-    #[serde(skip_serializing_if = "Option::is_none")]
     idempotency_key: Option<&'a str>,
     /// The step at which it is, until it has ended.
-    #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<&'a str>,
     /// Why it compensates, or is about to.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::SagaCause>)]
     cause: Option<&'static str>,
     /// Why it is stuck.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::SagaStuckReason>)]
     stuck_reason: Option<&'static str>,
     /// Whether it was open during a restore. An abort then needs an operator.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
     was_restored: bool,
     /// What it waits for, until it has ended.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) waiting_for: Option<WaitingFor>,
     /// Whether an abort can change its course. At the pivot, it does only if that has had no attempt.
     abortable: bool,
     /// When it started.
-    #[schema(value_type = String, format = DateTime)]
     created_at: Timestamp,
     /// When its time runs out, while the timeout applies. That of a wait is in `waiting_for`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     expires_at: Option<Timestamp>,
     /// When it ended.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     ended_at: Option<Timestamp>,
     /// When its contents and replies were erased.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     erased_at: Option<Timestamp>,
     /// The type of the message that announces its end, if it has asked for one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     end_message_type: Option<&'a str>,
     /// The id of that message. The store has it a moment after the saga has ended.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = "uuid")]
     end_message_id: Option<MessageId>,
     /// Its steps, in order.
@@ -82,6 +68,7 @@ pub(super) struct SagaView<'a> {
 }
 
 /// A step of a saga.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 struct SagaStepView<'a> {
     /// Its name.
@@ -89,11 +76,9 @@ struct SagaStepView<'a> {
     /// The participant. For a step without an action, the saga's sender.
     target_service: &'a str,
     /// The message type of its action, if it has one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = String, required = false)]
     action_type: Option<&'a str>,
     /// That of its compensation, if it has one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     compensation_type: Option<&'a str>,
     /// Whether it is the pivot, as named at the start or inferred then.
     pivot: bool,
@@ -103,55 +88,47 @@ struct SagaStepView<'a> {
     /// The response that has accepted or rejected its action. Null if there is none, or it is empty, not
     /// kept, or hidden.
     #[schema(value_type = Value)]
+    #[serialize_always]
     reply: Option<&'a RawValue>,
     /// Its wait, if it needs a signal.
-    #[serde(skip_serializing_if = "Option::is_none")]
     wait: Option<SagaWaitView>,
     /// The signal that it has got.
-    #[serde(skip_serializing_if = "Option::is_none")]
     signal: Option<SagaSignalView<'a>>,
     /// The first signal that came after the saga had begun to compensate. Its value or reason is not kept.
-    #[serde(skip_serializing_if = "Option::is_none")]
     late_signal: Option<SagaSignalView<'a>>,
     /// The messages that the saga has sent for it, oldest first.
     messages: Vec<SagaMessageView<'a>>,
 }
 
 /// The wait of a step for its signal.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 struct SagaWaitView {
     /// How long it may take.
     timeout_seconds: u32,
     /// When it began. Absent until then, and if the signal came early.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     began_at: Option<Timestamp>,
     /// When it times out, while the saga waits.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     until: Option<Timestamp>,
     /// Whether its timeout has ended it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
     timed_out: bool,
 }
 
 /// A signal for a step.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 struct SagaSignalView<'a> {
     /// Whether it rejects the step.
     rejects: bool,
     /// Its value. Hidden like the contents of messages.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Value>)]
     value: Option<&'a RawValue>,
     /// The reason, if it rejects the step. Hidden likewise.
-    #[serde(skip_serializing_if = "Option::is_none")]
     reject: Option<&'a str>,
     /// The caller that sent it.
     by: &'a str,
     /// When it arrived.
-    #[schema(value_type = String, format = DateTime)]
     received_at: Timestamp,
 }
 
@@ -174,6 +151,7 @@ impl<'a> From<&'a LateSignal> for SagaSignalView<'a> {
 }
 
 /// A message of a saga. The saga keeps this much after the message is deleted.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 struct SagaMessageView<'a> {
     /// Its id. The store has the newest message a moment after the saga shows it.
@@ -187,25 +165,19 @@ struct SagaMessageView<'a> {
     message_type: &'a str,
     /// Its content. Contents and replies are hidden, unless the caller started the saga, manages its sender,
     /// or has `messages:admin`. For a saga with a key, any token of its sender sees them.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Value>)]
     content: Option<&'a RawValue>,
     /// When the saga decided to send it.
-    #[schema(value_type = String, format = DateTime)]
     created_at: Timestamp,
     /// How it has ended.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::SagaMessageOutcome>)]
     outcome: Option<&'static str>,
     /// The response that has accepted or rejected it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Value>)]
     reply: Option<&'a RawValue>,
     /// Why it was not delivered, or why its reply is not kept.
-    #[serde(skip_serializing_if = "Option::is_none")]
     error_message: Option<&'a str>,
     /// What an operator has decided.
-    #[serde(skip_serializing_if = "Option::is_none")]
     resolution: Option<SagaResolutionView<'a>>,
 }
 
@@ -221,6 +193,7 @@ struct SagaResolutionView<'a> {
 }
 
 /// A saga in a list.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct SagaItem<'a> {
     /// Its id.
@@ -235,36 +208,26 @@ pub(crate) struct SagaItem<'a> {
     #[schema(required = false)]
     sender_service: &'a str,
     /// Its name among the sagas of that service.
-    #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a str>,
     /// The idempotency key that it was started with.
-    #[serde(skip_serializing_if = "Option::is_none")]
     idempotency_key: Option<&'a str>,
     /// The step at which it is, or at which it ended.
     step: &'a str,
     /// The participant of that step.
     target_service: &'a str,
     /// Why it compensates, or has compensated.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::SagaCause>)]
     cause: Option<&'static str>,
     /// Why it is stuck.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::SagaStuckReason>)]
     stuck_reason: Option<&'static str>,
     /// When its wait times out, while it waits for a signal.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     waiting_until: Option<Timestamp>,
     /// When it started.
-    #[schema(value_type = String, format = DateTime)]
     created_at: Timestamp,
     /// When it last moved, became stuck, or ended.
-    #[schema(value_type = String, format = DateTime)]
     updated_at: Timestamp,
     /// When it ended.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     ended_at: Option<Timestamp>,
 }
 
@@ -279,7 +242,6 @@ pub(super) struct SagaPage<'a> {
     /// Present if the search ran out of time before the page was full: it has covered the sagas that started
     /// since this time. It goes on at `next_cursor`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub(super) searched_to: Option<Timestamp>,
 }
 
@@ -297,8 +259,8 @@ impl<'a> From<&'a Saga> for SagaItem<'a> {
             step,
             target_service,
             waiting_until: saga.waits_until(),
-            cause: saga.cause.map(Cause::as_str),
-            stuck_reason: saga.stuck_reason().map(StuckReason::as_str),
+            cause: saga.cause.map(<&str>::from),
+            stuck_reason: saga.stuck_reason().map(<&str>::from),
             created_at: saga.created_at,
             updated_at: saga.updated_at,
             ended_at: saga.ended_at(),
@@ -325,8 +287,8 @@ impl<'a> SagaView<'a> {
             sender_service: saga.definition.sender().map_or("", ServiceName::as_str),
             key: saga.definition.key.as_deref(),
             step: current.map(|step| step.name.as_str()),
-            cause: saga.cause.map(Cause::as_str),
-            stuck_reason: saga.stuck_reason().map(StuckReason::as_str),
+            cause: saga.cause.map(<&str>::from),
+            stuck_reason: saga.stuck_reason().map(<&str>::from),
             was_restored: saga.was_restored,
             waiting_for: current.map(|step| waiting_for(saga, step, state, now)),
             abortable: current.is_some()

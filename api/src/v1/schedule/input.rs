@@ -41,10 +41,9 @@ const MESSAGE_FIELDS: [&str; 12] = [
 pub(super) struct ScheduleInput<'a> {
     /// Minute, hour, day of month, month and day of week; or `@hourly`, `@daily`, `@weekly`, `@monthly` or
     /// `@yearly`.
-    #[schema(value_type = Option<String>, max_length = 512)]
+    #[schema(max_length = 512)]
     cron: Option<Arc<str>>,
     /// The IANA time zone of `cron`; default `UTC`.
-    #[schema(value_type = Option<String>)]
     time_zone: Option<Arc<str>>,
     /// It fires at the multiples of this interval since 1970-01-01T00:00:00Z.
     #[schema(minimum = 1, maximum = 31_536_000)]
@@ -63,7 +62,7 @@ pub(super) struct ScheduleInput<'a> {
     /// is.
     enabled: Option<bool>,
     /// Names the manifest that manages it. If left out, an existing schedule keeps its label.
-    #[schema(value_type = Option<String>, min_length = 1, max_length = 100)]
+    #[schema(min_length = 1, max_length = 100)]
     pub(super) label: Option<Arc<str>>,
 }
 
@@ -125,8 +124,8 @@ impl<'a> ScheduleInput<'a> {
             cron: reader.text("cron").map(|text| text.trim().into()),
             time_zone: reader.text("time_zone").map(|text| text.trim().into()),
             every_seconds: reader.number("every_seconds", 1, MAX_INTERVAL_S),
-            overlap: reader.choice("overlap", &[Overlap::Allow, Overlap::Skip], Overlap::as_str),
-            catch_up: reader.choice("catch_up", &[CatchUp::Last, CatchUp::None], CatchUp::as_str),
+            overlap: reader.choice("overlap", &[Overlap::Allow, Overlap::Skip], <&str>::from),
+            catch_up: reader.choice("catch_up", &[CatchUp::Last, CatchUp::None], <&str>::from),
             enabled: reader.typed("enabled", "true or false"),
             message: None,
             label: None,

@@ -12,6 +12,7 @@ use hub_core::schedule::{Definition, Schedule, ScheduleField, ScheduleValues, Ti
 use hub_core::time::Timestamp;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::extract::Caller;
@@ -23,24 +24,21 @@ use crate::v1::owners;
 const NEXT_RUNS: usize = 5;
 
 /// A schedule. Its times have the offset of its time zone.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ScheduleView<'a> {
     /// Its name.
     name: &'a str,
     /// Its cron expression.
-    #[serde(skip_serializing_if = "Option::is_none")]
     cron: Option<&'a str>,
     /// The time zone of `cron`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     time_zone: Option<&'a str>,
     /// Its interval.
-    #[serde(skip_serializing_if = "Option::is_none")]
     every_seconds: Option<u32>,
     /// What it sends.
     message: ScheduleMessage<'a>,
     /// True if the token may not see what the message says: `content` is null, and `metadata` is left out.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
     contents_hidden: bool,
     /// Whether a run is sent while an earlier one is open.
     #[schema(value_type = crate::enums::OverlapPolicy)]
@@ -52,97 +50,78 @@ pub(super) struct ScheduleView<'a> {
     enabled: bool,
     /// True if an operator or a manifest has disabled it. Its sender can then neither enable nor run it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
     disabled_by_operator: bool,
     /// Names the manifest that manages it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     label: Option<&'a str>,
     /// Who has set `timing` (`cron`, `time_zone` and `every_seconds`), `message`, `overlap`, `catch_up` and
     /// `enabled`: `registration`, `manifest` or `operator`. Absent until the upgrade to 0.7 is finished.
-    #[serde(skip_serializing_if = "Option::is_none")]
     owners: Option<BTreeMap<String, String>>,
     /// By owner: the values that another owner overrides.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[schema(value_type = Object, required = false)]
+    #[schema(value_type = Object)]
     overridden: BTreeMap<String, Box<RawValue>>,
     /// The times of the next five runs, in RFC 3339; empty while it is disabled.
     next_runs: Vec<String>,
     /// The newest run that has a message.
-    #[serde(skip_serializing_if = "Option::is_none")]
     last_run: Option<ScheduleRunView>,
     /// The newest run that was left out.
-    #[serde(skip_serializing_if = "Option::is_none")]
     last_skip: Option<ScheduleSkipView>,
     /// Where `cron` may not mean what it does in other programs, and what another owner overrides of a
     /// change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
     pub(super) warnings: Vec<String>,
 }
 
 /// The values of one owner, as a request has them.
+#[skip_serializing_none]
 #[derive(Serialize)]
 struct ValuesView<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
     cron: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     time_zone: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     every_seconds: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<ScheduleMessage<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     overlap: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     catch_up: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     enabled: Option<bool>,
 }
 
 /// The message of a schedule. The fields are those of any message.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ScheduleMessage<'a> {
     /// Sending service, to which the schedule belongs. Default: as before, or the token's own.
     #[schema(required = false)]
     sender_service: &'a str,
     /// Target service. Required, unless there is a `topic`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     target_service: Option<&'a str>,
     /// The topic to publish to.
-    #[serde(skip_serializing_if = "Option::is_none")]
     topic: Option<&'a str>,
     /// Type of the message.
     #[schema(min_length = 1, max_length = 100)]
     message_type: &'a str,
     /// Any JSON.
     #[schema(value_type = Value)]
+    #[serialize_always]
     content: Option<&'a RawValue>,
     /// Without a `correlation_id`, each message gets `schedule:NAME`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     metadata: Option<&'a RawValue>,
     /// Messages with higher priority go first within a target; default 4.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 0, maximum = 9)]
     priority: Option<u8>,
     /// Retries after the first attempt; default: the service's setting, or else the hub's.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 0, maximum = 100)]
     max_retries: Option<u8>,
     /// With a key, a run waits until the one before it has ended.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 128)]
     ordering_key: Option<&'a str>,
     /// On whose behalf it is sent.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 128)]
     tenant: Option<&'a str>,
     /// No delivery attempt starts later than this after the run was due.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 315_360_000)]
     ttl_seconds: Option<u64>,
     /// Keep the target's response as the message's `reply`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     keep_reply: Option<bool>,
 }
 

@@ -11,6 +11,7 @@ use hub_core::message::{BlockCause, BlockedKey};
 use hub_core::time::Timestamp;
 use hub_types::command;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::extract::{Caller, Params, service_name};
@@ -30,6 +31,7 @@ pub(super) struct BlockedKeyList {
 }
 
 /// An ordering key that makes no progress.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct BlockedKeyView {
     /// The key.
@@ -41,14 +43,10 @@ pub(super) struct BlockedKeyView {
     /// on it.
     cause: &'static str,
     /// The number of the head's last attempt, unless it is a dead letter.
-    #[serde(skip_serializing_if = "Option::is_none")]
     attempt: Option<u32>,
     /// Since when the key is blocked.
-    #[schema(value_type = String, format = DateTime)]
     since: Timestamp,
     /// When the lease ends, the retry is due, or the dead letter expires.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     until: Option<Timestamp>,
     /// How many messages wait behind the head. Counting stops at 10,000.
     waiting: u64,

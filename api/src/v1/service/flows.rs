@@ -7,6 +7,7 @@ use axum::extract::{Path, State};
 use hub_core::error::code;
 use hub_types::message::WaitingFor;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::blocked_keys::readable_target;
@@ -28,17 +29,16 @@ pub(super) struct WaitingFlowList {
 }
 
 /// The messages of one sender and one tenant.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct WaitingFlow {
     /// The sender.
     sender_service: String,
     /// The tenant; left out for the messages that have none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     tenant: Option<String>,
     /// How many are open, and neither being delivered nor scheduled for later.
     waiting: u64,
     /// Set while its tenant is paused, or at its limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
     waiting_for: Option<WaitingFor>,
 }
 

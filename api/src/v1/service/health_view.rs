@@ -13,6 +13,7 @@ use hub_core::time::Timestamp;
 use hub_types::enums::{HealthView, ServiceStatus};
 use hub_types::service_view::ServicePause;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::last_checks::LastChecks;
@@ -89,6 +90,7 @@ pub(super) fn pause_view(pause: &Pause) -> ServicePause {
 }
 
 /// Health of a service and each of its instances.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ServiceHealth {
     /// The service.
@@ -100,32 +102,25 @@ pub struct ServiceHealth {
     #[schema(required = false)]
     pub checked: bool,
     /// The state of its circuit breaker. Only a service that the hub pushes to has one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub breaker: Option<EffectiveState>,
     /// When an attempt last succeeded; absent if no running node remembers one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub last_delivery_at: Option<Timestamp>,
     /// When an attempt last failed; absent if no running node remembers one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub last_failure_at: Option<Timestamp>,
     /// When a consumer last asked for messages; absent if no running node remembers that.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub last_poll_at: Option<Timestamp>,
     /// Whether so few instances look healthy that all are used, except those under maintenance.
     pub protected: bool,
     /// Deliveries are paused.
     pub paused: bool,
     /// Why; absent if they are not, or if an older version did not write it down.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<ServicePause>,
     /// The instances.
     pub instances: Vec<InstanceHealth>,
 }
 
 /// Health of an instance.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub struct InstanceHealth {
     /// The instance.
@@ -137,20 +132,15 @@ pub struct InstanceHealth {
     /// Whether an operator has put it into maintenance.
     pub maintenance: bool,
     /// When `health` changed last.
-    #[schema(value_type = String, format = DateTime)]
     pub health_since: Timestamp,
     /// The node that checks it; absent when the service has no check, or while no node does.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub checked_by: Option<u64>,
     /// The last check; absent before the first one, or if it is not known.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_check: Option<InstanceCheck>,
     /// Why the last check is not known: the node that makes the checks did not report it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(example = "node 2 does not answer")]
     pub last_check_missing: Option<String>,
     /// Present if it gets no deliveries for a while, although it may be healthy.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub resting: Option<InstanceRest>,
 }
 
@@ -158,7 +148,6 @@ pub struct InstanceHealth {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct InstanceRest {
     /// Until when.
-    #[schema(value_type = String, format = DateTime)]
     pub until: Timestamp,
     /// `retry_after`: the instance asked for a pause. `hub_fault`: a node could not call it because of a
     /// fault of its own.
@@ -176,7 +165,6 @@ impl From<&Cooldown> for InstanceRest {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct InstanceCheck {
     /// When it ended.
-    #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
     /// How long it took, in milliseconds.
     pub took_ms: u32,
@@ -185,7 +173,7 @@ pub struct InstanceCheck {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<HealthView>,
     /// The status code, or why there was none.
-    #[schema(value_type = String, example = "answered 200")]
+    #[schema(example = "answered 200")]
     pub detail: Arc<str>,
 }
 

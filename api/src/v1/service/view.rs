@@ -16,6 +16,7 @@ use hub_types::service_view::{
     DeliveryView, HealthCheckView, InstanceView, RetryView, ServiceView, TransactionsView,
 };
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::headers;
@@ -116,11 +117,10 @@ fn overridden(owned: &OwnedSettings, shows_values: bool) -> BTreeMap<String, Ser
 #[derive(Debug, Serialize, ToSchema)]
 pub struct SecretView {
     /// The secret. Shown only in this answer.
-    #[schema(value_type = String, example = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")]
+    #[schema(example = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")]
     pub secret: Arc<str>,
     /// Until when deliveries are also signed with the previous secrets; absent if there were none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub previous_valid_until: Option<Timestamp>,
     /// The service's revision.
     pub revision: u64,
@@ -189,7 +189,6 @@ pub struct BacklogView {
     pub scheduled: u64,
     /// When the oldest open message was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub oldest: Option<Timestamp>,
     /// Age of the oldest open message, in seconds; 0 if there is none.
     pub oldest_age_s: f64,
@@ -238,6 +237,7 @@ impl BacklogView {
 }
 
 /// The result of a test message.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TestView {
     /// The test message.
@@ -246,10 +246,8 @@ pub struct TestView {
     #[schema(value_type = crate::enums::MessageStatus)]
     pub status: String,
     /// The attempt; absent if there was none, because deliveries are paused or no instance can get them.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<AttemptView>,
     /// Why there was no attempt, or what was wrong with it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 

@@ -7,6 +7,7 @@ use hub_core::stats::Counts;
 use hub_core::time::Timestamp;
 use hub_types::access::{AccessMode, DenialCount};
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::outboxes::OutboxView;
@@ -30,7 +31,6 @@ pub(super) struct StatsView {
     pub flows_total: usize,
     /// What access rules have not allowed, the most frequent first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
     pub denials: Vec<DenialCount>,
     /// The senders and targets in `flows`, by name.
     pub services: Vec<ServiceStats>,
@@ -40,10 +40,8 @@ pub(super) struct StatsView {
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct StatsCoverage {
     /// The start of the range, or of the node that has run longest if that is later.
-    #[schema(value_type = String, format = DateTime)]
     pub start: Timestamp,
     /// Now.
-    #[schema(value_type = String, format = DateTime)]
     pub end: Timestamp,
     /// All nodes.
     pub nodes: Vec<NodeCoverage>,
@@ -58,7 +56,7 @@ pub(super) struct NodeCoverage {
     /// The node.
     pub id: u64,
     /// When it started. What it did before is missing.
-    #[schema(value_type = Option<String>, format = DateTime, required = true)]
+    #[schema(required = true)]
     pub started_at: Option<Timestamp>,
     /// The free space for its data folder.
     #[schema(required = true)]
@@ -105,7 +103,6 @@ impl TrafficStats {
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct StatsPoint {
     /// When it began.
-    #[schema(value_type = String, format = DateTime)]
     pub start: Timestamp,
     /// Its length. The first and the last step may be shorter than the others.
     pub seconds: f64,
@@ -124,6 +121,7 @@ pub(super) struct StatsPoint {
 }
 
 /// The messages from one sender to one target.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct FlowStats {
     /// A service or, for the copies of publications, their topic.
@@ -137,65 +135,57 @@ pub(super) struct FlowStats {
     pub failing: bool,
     /// Set if it is `failing`: `warning` if the only reason is that some attempts failed, fewer than half;
     /// otherwise `critical`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
     /// Set if an access rule has not allowed some of it: `enforce` if it has refused any.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub denied: Option<AccessMode>,
     /// The whole period.
     pub traffic: TrafficStats,
 }
 
 /// A service or a topic, and the messages to it.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ServiceStats {
     /// Its name.
     #[schema(value_type = String)]
     pub name: ServiceName,
     /// `push`, `pull` or `topic`; absent if it is not registered.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub mode: Option<&'static str>,
     /// Its health; absent if it is not registered.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<ServiceStatus>,
     /// Whether it has a health check.
     pub checked: bool,
     /// Whether its deliveries are paused.
     pub paused: bool,
     /// The state of its circuit breaker; absent unless the hub pushes to it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub breaker: Option<EffectiveState>,
     /// True if the name is that of a topic that was deleted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
     pub deleted_topic: bool,
     /// As for a flow, but with the messages of all senders.
     pub failing: bool,
     /// As for a flow, but with the messages of all senders.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
     /// Set if it pulls and has due messages, but no consumer holds one or has polled in the last 30 seconds:
     /// since when nobody has polled.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub unpolled_since: Option<Timestamp>,
     /// Set if a limit keeps its due messages waiting.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub limited_by: Option<LimitedBy>,
     /// Set if a relay has reported its outbox.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub outbox: Option<OutboxView>,
     /// The whole period.
     pub traffic: TrafficStats,
     /// Its open messages now; null while the store does not answer.
     #[schema(required = true)]
+    #[serialize_always]
     pub backlog: Option<u64>,
     /// How long its oldest due message has waited; null if none is due.
     #[schema(required = true)]
+    #[serialize_always]
     pub oldest_due_seconds: Option<u64>,
     /// Its dead letters now; null while the store does not answer.
     #[schema(required = true)]
+    #[serialize_always]
     pub dead_letters: Option<u64>,
     /// New messages a second, in up to 16 parts of the period; empty if there were none.
     pub sparkline: Vec<f64>,

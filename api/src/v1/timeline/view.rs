@@ -8,6 +8,7 @@ use hub_core::saga::Saga;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Transaction, TransactionId};
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::v1::message::MessageView;
@@ -26,25 +27,21 @@ pub(super) struct TimelineView<'a> {
 }
 
 /// A message, a saga or a transaction. The field that `kind` names has it, and a copy is in `message`.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct TimelineEntry<'a> {
     /// When it began.
-    #[schema(value_type = String, format = DateTime)]
     at: Timestamp,
     /// What it is.
     kind: TimelineKind,
     /// The message or the copy, without its attempts.
-    #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<MessageView<'a>>,
     /// The transaction that the message has joined, if that is in the timeline.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = "uuid")]
     transaction_id: Option<TransactionId>,
     /// The saga.
-    #[serde(skip_serializing_if = "Option::is_none")]
     saga: Option<SagaItem<'a>>,
     /// The transaction.
-    #[serde(skip_serializing_if = "Option::is_none")]
     transaction: Option<TransactionItem>,
 }
 

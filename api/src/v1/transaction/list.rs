@@ -61,7 +61,7 @@ struct ListQuery {
 impl ListQuery {
     fn from_params(params: &mut Params) -> Self {
         Self {
-            status: params.parsed("status", &format!("{}, pending", one_of(Status::ALL.map(Status::as_str)))),
+            status: params.parsed("status", &format!("{}, pending", one_of(Status::ALL.map(<&str>::from)))),
             older_than: params.number("older_than", 0, u32::MAX).map(|age| Duration::from_secs(age.into())),
             participant: params.parsed("participant", "a service's name"),
             stuck: params.flag("stuck"),

@@ -10,6 +10,7 @@ use hub_core::transaction::{
 };
 use serde::Serialize;
 use serde_json::value::RawValue;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::branch_vote::vote;
@@ -29,11 +30,11 @@ pub struct BegunView {
     /// The term of its last change.
     pub epoch: u64,
     /// When it times out and is rolled back; null once it is decided.
-    #[schema(value_type = Option<String>, format = DateTime, required = true)]
+    #[schema(required = true)]
     pub expires_at: Option<Timestamp>,
     /// Messages that are delivered only if it commits.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, value_type = Vec<String>)]
+    #[schema(value_type = Vec<String>)]
     pub messages: Vec<MessageId>,
 }
 
@@ -74,7 +75,7 @@ pub struct PreparedView {
     #[schema(value_type = crate::enums::TransactionStatus)]
     pub status: Status,
     /// Commit before this time, or the transaction is rolled back; null if it is already committed.
-    #[schema(value_type = Option<String>, format = DateTime, required = true)]
+    #[schema(required = true)]
     pub expires_at: Option<Timestamp>,
 }
 
@@ -112,7 +113,7 @@ pub struct SplitView {
     #[schema(value_type = crate::enums::BranchState)]
     pub state: &'static str,
     /// In its words, or the class of its answer.
-    #[schema(value_type = String, example = "it had rolled back")]
+    #[schema(example = "it had rolled back")]
     pub note: Arc<str>,
 }
 
@@ -148,11 +149,9 @@ pub struct DecidedView {
     pub status: Status,
     /// Participants that did not follow the decision: settle the part of each by hand, then resolve it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
     pub not_followed: Vec<SplitView>,
     /// True if it is committed, but the database has lost one of its messages in a failover.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
     pub message_lost: bool,
 }
 
@@ -191,7 +190,6 @@ pub struct OutcomeView {
     pub status: Status,
     /// When it was decided.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub decided_at: Option<Timestamp>,
     /// Log entry of the decision; also sent to participants as `Hub-Tx-Decision-Index`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -212,6 +210,7 @@ impl From<&Transaction> for OutcomeView {
 }
 
 /// A participant's branch.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub struct BranchView {
     /// Unique within the transaction.
@@ -221,20 +220,17 @@ pub struct BranchView {
     #[schema(value_type = String)]
     pub service: ServiceName,
     /// Overrides the path that the service registered.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub path: Option<Arc<str>>,
     /// Timeout of one call, in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u32>,
     /// Whether it only reads. It then gets no further calls after its vote.
     pub read_only: bool,
     /// Metadata for it alone, as sent.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub metadata: Option<Box<RawValue>>,
     /// `prepared`, `read_only` or `no`; null until the cluster has recorded the vote.
     #[schema(value_type = Option<crate::enums::Vote>, required = true)]
+    #[serialize_always]
     pub vote: Option<&'static str>,
     /// Whether it has followed the decision: `open`, `done`, `stuck` (its answers make no sense; the hub
     /// keeps calling it, slowly), `heuristic` (it decided on its own, against the decision) or `resolved` (by
@@ -242,15 +238,10 @@ pub struct BranchView {
     #[schema(value_type = crate::enums::BranchState)]
     pub state: &'static str,
     /// Why it voted no, is stuck, or ended against the decision.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub note: Option<Arc<str>>,
     /// The operator who resolved it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
     pub resolved_by: Option<Arc<str>>,
     /// Why it has not followed the decision yet.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<WaitingFor>,
 }
 
@@ -283,7 +274,6 @@ impl From<&Branch> for BranchView {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct StepView {
     /// When it happened.
-    #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
     /// The state after this step.
     #[schema(value_type = crate::enums::TransactionStatus)]
@@ -344,7 +334,6 @@ pub struct TransactionView {
     #[schema(value_type = String, format = "uuid")]
     pub id: TransactionId,
     /// The caller that began it: a token's subject.
-    #[schema(value_type = String)]
     pub owner: Arc<str>,
     /// Its current state.
     #[schema(value_type = crate::enums::TransactionStatus)]
@@ -359,7 +348,7 @@ pub struct TransactionView {
     /// How long it may stay active, in seconds, after its start or last renewal.
     pub timeout_seconds: u32,
     /// When it times out and is rolled back; null once it is decided.
-    #[schema(value_type = Option<String>, format = DateTime, required = true)]
+    #[schema(required = true)]
     pub expires_at: Option<Timestamp>,
     /// Unchanged, as sent.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -400,7 +389,6 @@ pub struct TransactionItem {
     #[schema(value_type = String, format = "uuid")]
     pub id: TransactionId,
     /// The caller that began it: a token's subject.
-    #[schema(value_type = String)]
     pub owner: Arc<str>,
     /// Its current state.
     #[schema(value_type = crate::enums::TransactionStatus)]
@@ -409,10 +397,9 @@ pub struct TransactionItem {
     #[schema(value_type = Option<crate::enums::TransactionOutcome>, required = true)]
     pub outcome: Option<Outcome>,
     /// When it began.
-    #[schema(value_type = String, format = DateTime)]
     pub created_at: Timestamp,
     /// When it times out and is rolled back; null once it is decided.
-    #[schema(value_type = Option<String>, format = DateTime, required = true)]
+    #[schema(required = true)]
     pub expires_at: Option<Timestamp>,
     /// The services that take part, in the order in which they joined.
     #[schema(value_type = Vec<String>)]
@@ -458,10 +445,8 @@ pub struct TransactionPage {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct PauseView {
     /// The operator, or the command that recovered the cluster.
-    #[schema(value_type = String)]
     pub by: Arc<str>,
     /// Since when.
-    #[schema(value_type = String, format = DateTime)]
     pub since: Timestamp,
 }
 
