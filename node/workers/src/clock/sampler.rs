@@ -9,7 +9,7 @@ use hub_core::control::State;
 use hub_core::id::NodeId;
 use hub_core::port::Clock;
 use hub_core::time::{ClockSample, LeaderClock, SkewedClock};
-use prometheus::{Gauge, IntGauge, Registry};
+use prometheus::{Gauge, IntGauge, Registry, register_gauge_with_registry, register_int_gauge_with_registry};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -55,19 +55,18 @@ impl SamplerMetrics {
     /// # Errors
     /// A metric of this name is already registered.
     pub fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let metrics = Self {
-            offset: Gauge::new(
+        Ok(Self {
+            offset: register_gauge_with_registry!(
                 "hub_clock_offset_seconds",
                 "Difference between this machine's clock and the date on which the cluster agrees, in seconds",
+                registry
             )?,
-            nodes_off: IntGauge::new(
+            nodes_off: register_int_gauge_with_registry!(
                 "hub_clock_nodes_off",
                 "Nodes whose clock is more than 5 seconds off the median",
+                registry
             )?,
-        };
-        registry.register(Box::new(metrics.offset.clone()))?;
-        registry.register(Box::new(metrics.nodes_off.clone()))?;
-        Ok(metrics)
+        })
     }
 }
 

@@ -14,7 +14,7 @@ use hub_core::backoff::Backoff;
 use hub_core::error::chain;
 use hub_core::port::Clock;
 use parking_lot::Mutex;
-use prometheus::{IntCounterVec, Opts, Registry};
+use prometheus::{IntCounterVec, Registry, register_int_counter_vec_with_registry};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -93,16 +93,18 @@ impl Tasks {
     /// # Errors
     /// The metric names are taken.
     pub fn new(clock: Arc<dyn Clock>, registry: &Registry) -> Result<Self, prometheus::Error> {
-        let panics = IntCounterVec::new(
-            Opts::new("hub_task_panics_total", "Panics caught in background tasks, by task"),
+        let panics = register_int_counter_vec_with_registry!(
+            "hub_task_panics_total",
+            "Panics caught in background tasks, by task",
             &["task"],
+            registry
         )?;
-        let restarts = IntCounterVec::new(
-            Opts::new("hub_task_restarts_total", "Restarts of background tasks after a failure, by task"),
+        let restarts = register_int_counter_vec_with_registry!(
+            "hub_task_restarts_total",
+            "Restarts of background tasks after a failure, by task",
             &["task"],
+            registry
         )?;
-        registry.register(Box::new(panics.clone()))?;
-        registry.register(Box::new(restarts.clone()))?;
         let hard = CancellationToken::new();
         let stage = || StageState { soft: hard.child_token(), tracker: TaskTracker::new() };
         Ok(Self(Arc::new(Inner {

@@ -8,7 +8,7 @@ use hub_core::control::State;
 use hub_core::id::ServiceName;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Metric, MetricFamily};
-use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry};
+use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry, register_int_gauge_vec_with_registry};
 use tokio::sync::watch;
 
 use super::labels::{Labels, OTHERS};
@@ -63,12 +63,11 @@ impl BreakerStateExporter {
     /// # Errors
     /// They are registered already.
     pub fn new(registry: &Registry, state: watch::Receiver<State>) -> Result<Self, prometheus::Error> {
-        let states = IntGaugeVec::new(
-            Opts::new(
-                "hub_breaker_state",
-                "Circuit breaker state, by service: 0 closed, 1 half open, 2 open; absent before any change",
-            ),
+        let states = register_int_gauge_vec_with_registry!(
+            "hub_breaker_state",
+            "Circuit breaker state, by service: 0 closed, 1 half open, 2 open; absent before any change",
             &["service"],
+            registry
         )?;
         let transitions = IntCounterVec::new(
             Opts::new(
@@ -77,7 +76,6 @@ impl BreakerStateExporter {
             ),
             &["service", "to"],
         )?;
-        registry.register(Box::new(states.clone()))?;
         registry
             .register(Box::new(TransitionCollector { all: transitions.clone(), state: state.clone() }))?;
         let labels = Labels::new(MAX_LABELS);

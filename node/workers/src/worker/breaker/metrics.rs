@@ -3,7 +3,10 @@
 use hub_core::breaker::ProbeOutcome;
 use hub_core::control::State;
 use hub_core::id::ServiceName;
-use prometheus::{Histogram, HistogramOpts, IntCounterVec, Opts, Registry};
+use prometheus::{
+    Histogram, IntCounterVec, Registry, register_histogram_with_registry,
+    register_int_counter_vec_with_registry,
+};
 
 use crate::worker::labels::Labels;
 
@@ -23,42 +26,33 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let metrics = Self {
-            rejected: IntCounterVec::new(
-                Opts::new(
-                    "hub_breaker_rejected_total",
-                    "Times a due message was held back by its target's circuit breaker, by target",
-                ),
+        Ok(Self {
+            rejected: register_int_counter_vec_with_registry!(
+                "hub_breaker_rejected_total",
+                "Times a due message was held back by its target's circuit breaker, by target",
                 &["target"],
+                registry
             )?,
             labels: Labels::new(MAX_LABELS),
-            probes: IntCounterVec::new(
-                Opts::new(
-                    "hub_breaker_probes_total",
-                    "Circuit breaker probes assigned to this node, by outcome",
-                ),
+            probes: register_int_counter_vec_with_registry!(
+                "hub_breaker_probes_total",
+                "Circuit breaker probes assigned to this node, by outcome",
                 &["outcome"],
+                registry
             )?,
-            decision: Histogram::with_opts(
-                HistogramOpts::new(
-                    "hub_breaker_decision_seconds",
-                    "Time between this node finding a service failing and its breaker opening, in seconds",
-                )
-                .buckets(vec![0.01, 0.05, 0.1, 0.2, 0.3, 0.5, 0.75, 1.0, 2.5, 5.0, 10.0]),
+            decision: register_histogram_with_registry!(
+                "hub_breaker_decision_seconds",
+                "Time between this node finding a service failing and its breaker opening, in seconds",
+                vec![0.01, 0.05, 0.1, 0.2, 0.3, 0.5, 0.75, 1.0, 2.5, 5.0, 10.0],
+                registry
             )?,
-            entries: IntCounterVec::new(
-                Opts::new(
-                    "hub_breaker_log_entries_total",
-                    "Circuit breaker commands that this node wrote to the log, by kind",
-                ),
+            entries: register_int_counter_vec_with_registry!(
+                "hub_breaker_log_entries_total",
+                "Circuit breaker commands that this node wrote to the log, by kind",
                 &["kind"],
+                registry
             )?,
-        };
-        registry.register(Box::new(metrics.rejected.clone()))?;
-        registry.register(Box::new(metrics.probes.clone()))?;
-        registry.register(Box::new(metrics.decision.clone()))?;
-        registry.register(Box::new(metrics.entries.clone()))?;
-        Ok(metrics)
+        })
     }
 
     /// A delivery to `target` was held back.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use hub_core::id::ServiceName;
 use hub_core::port::ConsumerQueue;
 use parking_lot::Mutex;
-use prometheus::IntGauge;
+use prometheus::{IntGauge, register_int_gauge_with_registry};
 use tokio::sync::Notify;
 
 use crate::worker::failure_log::log_failure;
@@ -98,8 +98,11 @@ impl Drop for WaitingConsumer<'_> {
 
 impl WaitingConsumers {
     pub(super) fn new(registry: &prometheus::Registry) -> Result<Self, prometheus::Error> {
-        let gauge = IntGauge::new("hub_consumers_waiting", "Calls of consumers that wait for messages")?;
-        registry.register(Box::new(gauge.clone()))?;
+        let gauge = register_int_gauge_with_registry!(
+            "hub_consumers_waiting",
+            "Calls of consumers that wait for messages",
+            registry
+        )?;
         Ok(Self { targets: Mutex::default(), added: Notify::new(), gauge })
     }
 

@@ -8,7 +8,10 @@ use hub_core::id::ServiceName;
 use hub_core::stats::{Concurrency, PausedTenants};
 use parking_lot::Mutex;
 use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+    Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry,
+    register_histogram_vec_with_registry, register_histogram_with_registry,
+    register_int_counter_vec_with_registry, register_int_counter_with_registry,
+    register_int_gauge_vec_with_registry, register_int_gauge_with_registry,
 };
 
 use crate::worker::labels::Labels;
@@ -21,7 +24,6 @@ const DELIVERY_LATENCY_BUCKETS: &[f64] =
 /// The metrics of delivery. The attempts of consumers count in them, too.
 #[derive(Debug)]
 pub struct Metrics {
-    deliveries: IntCounterVec,
     attempts: IntCounterVec,
     delivered: HistogramVec,
     seconds: Histogram,
@@ -55,113 +57,109 @@ pub struct Metrics {
 
 impl Metrics {
     pub(in crate::worker) fn register(registry: &Registry, labels: usize) -> Result<Self, prometheus::Error> {
-        let metrics = Self {
-            deliveries: IntCounterVec::new(
-                Opts::new("hub_deliveries_total", "Delivery attempts, by target and outcome"),
-                &["target", "outcome"],
-            )?,
-            attempts: IntCounterVec::new(
-                Opts::new("hub_service_attempts_total", "Delivery attempts, by service and outcome"),
+        Ok(Self {
+            attempts: register_int_counter_vec_with_registry!(
+                "hub_service_attempts_total",
+                "Delivery attempts, by service and outcome",
                 &["service", "outcome"],
+                registry
             )?,
-            delivered: HistogramVec::new(
-                HistogramOpts::new(
-                    "hub_service_delivery_seconds",
-                    "Time from accepting a message until its service confirmed it, in seconds, by service",
-                )
-                .buckets(DELIVERY_LATENCY_BUCKETS.to_vec()),
+            delivered: register_histogram_vec_with_registry!(
+                "hub_service_delivery_seconds",
+                "Time from accepting a message until its service confirmed it, in seconds, by service",
                 &["service"],
+                DELIVERY_LATENCY_BUCKETS.to_vec(),
+                registry
             )?,
-            seconds: Histogram::with_opts(
-                HistogramOpts::new("hub_delivery_seconds", "Duration of a delivery attempt, in seconds")
-                    .buckets(vec![0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0]),
+            seconds: register_histogram_with_registry!(
+                "hub_delivery_seconds",
+                "Duration of a delivery attempt, in seconds",
+                vec![0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0],
+                registry
             )?,
-            leases: IntCounterVec::new(
-                Opts::new(
-                    "hub_consumer_leases_total",
-                    "Leases granted to consumers, by service and kind: pulled or deferred",
-                ),
+            leases: register_int_counter_vec_with_registry!(
+                "hub_consumer_leases_total",
+                "Leases granted to consumers, by service and kind: pulled or deferred",
                 &["service", "kind"],
+                registry
             )?,
-            blocked_keys: IntCounterVec::new(
-                Opts::new(
-                    "hub_ordering_key_retries_total",
-                    "Failed attempts after which an ordering key waits for a retry, by service",
-                ),
+            blocked_keys: register_int_counter_vec_with_registry!(
+                "hub_ordering_key_retries_total",
+                "Failed attempts after which an ordering key waits for a retry, by service",
                 &["service"],
+                registry
             )?,
-            in_flight: IntGauge::new("hub_deliveries_in_flight", "Delivery attempts in progress")?,
-            claims: IntCounterVec::new(
-                Opts::new("hub_delivery_claims_total", "Messages claimed for delivery, on arrival or later"),
+            in_flight: register_int_gauge_with_registry!(
+                "hub_deliveries_in_flight",
+                "Delivery attempts in progress",
+                registry
+            )?,
+            claims: register_int_counter_vec_with_registry!(
+                "hub_delivery_claims_total",
+                "Messages claimed for delivery, on arrival or later",
                 &["made"],
+                registry
             )?,
-            released: IntCounter::new(
+            released: register_int_counter_with_registry!(
                 "hub_delivery_claims_released_total",
                 "Claimed messages released without a delivery attempt",
+                registry
             )?,
-            late_settles: IntCounter::new(
+            late_settles: register_int_counter_with_registry!(
                 "hub_delivery_late_settles_total",
                 "Delivery results ignored because the claim on the message had expired",
+                registry
             )?,
-            lost_settles: IntCounter::new(
+            lost_settles: register_int_counter_with_registry!(
                 "hub_delivery_lost_settles_total",
                 "Delivery results not written before the claim on the message expired",
+                registry
             )?,
-            settle_batch: Histogram::with_opts(
-                HistogramOpts::new("hub_delivery_settle_batch_size", "Delivery results written per batch")
-                    .buckets(vec![1.0, 2.0, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0]),
+            settle_batch: register_histogram_with_registry!(
+                "hub_delivery_settle_batch_size",
+                "Delivery results written per batch",
+                vec![1.0, 2.0, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0],
+                registry
             )?,
-            slots_used: IntGauge::new("hub_delivery_slots_used", "Delivery slots in use")?,
-            bytes_in_flight: IntGauge::new(
+            slots_used: register_int_gauge_with_registry!(
+                "hub_delivery_slots_used",
+                "Delivery slots in use",
+                registry
+            )?,
+            bytes_in_flight: register_int_gauge_with_registry!(
                 "hub_delivery_bytes_in_flight",
                 "Content and metadata of the messages that have a delivery slot, in bytes",
+                registry
             )?,
-            service_in_flight: IntGaugeVec::new(
-                Opts::new("hub_service_deliveries_in_flight", "Deliveries in progress, by service"),
+            service_in_flight: register_int_gauge_vec_with_registry!(
+                "hub_service_deliveries_in_flight",
+                "Deliveries in progress, by service",
                 &["service"],
+                registry
             )?,
-            service_limit: IntGaugeVec::new(
-                Opts::new(
-                    "hub_service_concurrency_limit",
-                    "Adaptive limit on deliveries in progress, by service",
-                ),
+            service_limit: register_int_gauge_vec_with_registry!(
+                "hub_service_concurrency_limit",
+                "Adaptive limit on deliveries in progress, by service",
                 &["service"],
+                registry
             )?,
-            paused_tenants: IntGaugeVec::new(
-                Opts::new("hub_service_paused_tenants", "Tenants that this node has paused, by service"),
+            paused_tenants: register_int_gauge_vec_with_registry!(
+                "hub_service_paused_tenants",
+                "Tenants that this node has paused, by service",
                 &["service"],
+                registry
             )?,
-            service_seconds: HistogramVec::new(
-                HistogramOpts::new(
-                    "hub_service_attempt_seconds",
-                    "Duration of a delivery attempt, in seconds, by service",
-                )
-                .buckets(vec![0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0]),
+            service_seconds: register_histogram_vec_with_registry!(
+                "hub_service_attempt_seconds",
+                "Duration of a delivery attempt, in seconds, by service",
                 &["service"],
+                vec![0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0],
+                registry
             )?,
             sampled: Mutex::default(),
             with_pauses: Mutex::default(),
             labels: Labels::new(labels),
-        };
-        registry.register(Box::new(metrics.deliveries.clone()))?;
-        registry.register(Box::new(metrics.attempts.clone()))?;
-        registry.register(Box::new(metrics.delivered.clone()))?;
-        registry.register(Box::new(metrics.seconds.clone()))?;
-        registry.register(Box::new(metrics.leases.clone()))?;
-        registry.register(Box::new(metrics.blocked_keys.clone()))?;
-        registry.register(Box::new(metrics.in_flight.clone()))?;
-        registry.register(Box::new(metrics.claims.clone()))?;
-        registry.register(Box::new(metrics.released.clone()))?;
-        registry.register(Box::new(metrics.late_settles.clone()))?;
-        registry.register(Box::new(metrics.lost_settles.clone()))?;
-        registry.register(Box::new(metrics.settle_batch.clone()))?;
-        registry.register(Box::new(metrics.slots_used.clone()))?;
-        registry.register(Box::new(metrics.bytes_in_flight.clone()))?;
-        registry.register(Box::new(metrics.service_in_flight.clone()))?;
-        registry.register(Box::new(metrics.service_limit.clone()))?;
-        registry.register(Box::new(metrics.paused_tenants.clone()))?;
-        registry.register(Box::new(metrics.service_seconds.clone()))?;
-        Ok(metrics)
+        })
     }
 
     /// Sets the gauges of deliveries in flight. A service without a sample loses its series.
@@ -224,9 +222,7 @@ impl Metrics {
     }
 
     fn count_outcome(&self, target: &ServiceName, outcome: &str) {
-        let labels = [self.labels.label(target), outcome];
-        self.deliveries.with_label_values(&labels).inc();
-        self.attempts.with_label_values(&labels).inc();
+        self.attempts.with_label_values(&[self.labels.label(target), outcome]).inc();
     }
 
     /// Records leases on pulled messages.

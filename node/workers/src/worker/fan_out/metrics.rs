@@ -2,7 +2,7 @@
 
 use hub_core::delivery::DeadReason;
 use hub_core::id::ServiceName;
-use prometheus::{IntCounterVec, Opts, Registry};
+use prometheus::{IntCounterVec, Registry, register_int_counter_vec_with_registry};
 
 use crate::worker::labels::Labels;
 
@@ -17,22 +17,18 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let publications = IntCounterVec::new(
-            Opts::new(
-                "hub_topic_publications_total",
-                "Publications fanned out, by topic and result: copied or no_subscriber",
-            ),
+        let publications = register_int_counter_vec_with_registry!(
+            "hub_topic_publications_total",
+            "Publications fanned out, by topic and result: copied or no_subscriber",
             &["topic", "result"],
+            registry
         )?;
-        let copies = IntCounterVec::new(
-            Opts::new(
-                "hub_topic_copies_total",
-                "Copies stored for subscribers, by topic and result: accepted, backlog_full or access_denied",
-            ),
+        let copies = register_int_counter_vec_with_registry!(
+            "hub_topic_copies_total",
+            "Copies stored for subscribers, by topic and result: accepted, backlog_full or access_denied",
             &["topic", "result"],
+            registry
         )?;
-        registry.register(Box::new(publications.clone()))?;
-        registry.register(Box::new(copies.clone()))?;
         Ok(Self { publications, copies, labels: Labels::new(LABELLED_TOPICS) })
     }
 

@@ -16,7 +16,10 @@ use hub_core::port::{
 use hub_core::registry::checkers_of;
 use hub_core::reloadable::Reloadable;
 use hub_outbound::Outbound;
-use prometheus::{Histogram, HistogramOpts, IntCounterVec, IntGauge, Opts};
+use prometheus::{
+    Histogram, IntCounterVec, IntGauge, register_histogram_with_registry,
+    register_int_counter_vec_with_registry, register_int_gauge_with_registry,
+};
 use tokio::task::JoinSet;
 
 use super::handle::{Handle, InstanceKey};
@@ -108,32 +111,31 @@ struct Metrics {
 
 impl Metrics {
     fn register(registry: &prometheus::Registry) -> Result<Self, prometheus::Error> {
-        let metrics = Self {
-            checks: IntCounterVec::new(
-                Opts::new("hub_health_checks_total", "Health checks made by this node, by result"),
+        Ok(Self {
+            checks: register_int_counter_vec_with_registry!(
+                "hub_health_checks_total",
+                "Health checks made by this node, by result",
                 &["result"],
+                registry
             )?,
-            opinions: IntCounterVec::new(
-                Opts::new(
-                    "hub_health_second_opinions_total",
-                    "Second opinions requested before an instance counts as critical, by answer",
-                ),
+            opinions: register_int_counter_vec_with_registry!(
+                "hub_health_second_opinions_total",
+                "Second opinions requested before an instance counts as critical, by answer",
                 &["answer"],
+                registry
             )?,
-            seconds: Histogram::with_opts(
-                HistogramOpts::new("hub_health_check_seconds", "Duration of a health check, in seconds")
-                    .buckets(vec![0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 2.0, 5.0, 10.0, 60.0]),
+            seconds: register_histogram_with_registry!(
+                "hub_health_check_seconds",
+                "Duration of a health check, in seconds",
+                vec![0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 2.0, 5.0, 10.0, 60.0],
+                registry
             )?,
-            instances: IntGauge::new(
+            instances: register_int_gauge_with_registry!(
                 "hub_health_checked_instances",
                 "Instances whose health this node checks",
+                registry
             )?,
-        };
-        registry.register(Box::new(metrics.checks.clone()))?;
-        registry.register(Box::new(metrics.opinions.clone()))?;
-        registry.register(Box::new(metrics.seconds.clone()))?;
-        registry.register(Box::new(metrics.instances.clone()))?;
-        Ok(metrics)
+        })
     }
 }
 

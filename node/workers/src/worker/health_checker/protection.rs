@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use hub_core::control::State;
 use hub_core::id::ServiceName;
-use prometheus::IntGauge;
+use prometheus::{IntGauge, register_int_gauge_with_registry};
 
 /// The services that were in this state at the last check.
 pub(super) struct Protection {
@@ -16,11 +16,11 @@ pub(super) struct Protection {
 impl Protection {
     /// Registers the metric.
     pub(super) fn register(registry: &prometheus::Registry) -> Result<Self, prometheus::Error> {
-        let count = IntGauge::new(
+        let count = register_int_gauge_with_registry!(
             "hub_services_protected",
             "Services with so few healthy instances that unhealthy ones are used as well",
+            registry
         )?;
-        registry.register(Box::new(count.clone()))?;
         Ok(Self { services: BTreeSet::new(), count })
     }
 

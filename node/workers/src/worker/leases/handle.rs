@@ -10,7 +10,7 @@ use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::port::{CheckReport, CheckResult, Clock, HealthPeers, HeartbeatError, Heartbeats, Replicator};
 use hub_core::registry::{CheckKind, Health, Service};
 use parking_lot::Mutex;
-use prometheus::{IntCounterVec, Opts};
+use prometheus::{IntCounterVec, register_int_counter_vec_with_registry};
 use tokio::sync::Notify;
 
 use super::table::LeaseTable;
@@ -45,11 +45,12 @@ impl Handle {
     /// # Errors
     /// Its metrics are registered already.
     pub fn new(ports: &super::Ports) -> Result<Self, prometheus::Error> {
-        let heartbeats = IntCounterVec::new(
-            Opts::new("hub_heartbeats_total", "Heartbeats received by this node, by result"),
+        let heartbeats = register_int_counter_vec_with_registry!(
+            "hub_heartbeats_total",
+            "Heartbeats received by this node, by result",
             &["result"],
+            ports.metrics
         )?;
-        ports.metrics.register(Box::new(heartbeats.clone()))?;
         Ok(Self(Arc::new(Shared {
             node: ports.node,
             registry: ports.registry.clone(),

@@ -9,7 +9,9 @@ use hub_core::id::NodeId;
 use hub_core::port::{
     Clock, Committed, HealthPeers, IdSource, Leadership, ProposeError, Replicator, Submitted,
 };
-use prometheus::{IntCounter, IntGauge};
+use prometheus::{
+    IntCounter, IntGauge, register_int_counter_with_registry, register_int_gauge_with_registry,
+};
 
 use super::handle::Handle;
 use super::table::LeaseTable;
@@ -62,13 +64,16 @@ impl Ports {
     /// Its metrics are registered already.
     pub fn build(self) -> Result<(LeaseManager, Handle), prometheus::Error> {
         let handle = Handle::new(&self)?;
-        let leases = IntGauge::new("hub_heartbeat_leases", "Instances whose heartbeats this node tracks")?;
-        let removed = IntCounter::new(
+        let leases = register_int_gauge_with_registry!(
+            "hub_heartbeat_leases",
+            "Instances whose heartbeats this node tracks",
+            self.metrics
+        )?;
+        let removed = register_int_counter_with_registry!(
             "hub_instances_deregistered_total",
             "Instances that this node deregistered because they were critical for too long",
+            self.metrics
         )?;
-        self.metrics.register(Box::new(leases.clone()))?;
-        self.metrics.register(Box::new(removed.clone()))?;
         Ok((LeaseManager { handle: handle.clone(), ports: self, leases, removed }, handle))
     }
 }

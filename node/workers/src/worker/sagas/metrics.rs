@@ -9,7 +9,7 @@ use hub_core::port::Clock;
 use hub_core::saga::{Saga, Status};
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{Gauge, IntCounterVec, IntGauge, IntGaugeVec, Opts};
+use prometheus::{Gauge, IntCounterVec, IntGauge, IntGaugeVec, Opts, register_int_counter_vec_with_registry};
 
 use crate::worker::Registry;
 use crate::worker::driver::Ports;
@@ -23,14 +23,15 @@ impl Metrics {
         registry: &prometheus::Registry,
         ports: &Ports,
     ) -> Result<Self, prometheus::Error> {
-        let ended = IntCounterVec::new(
-            Opts::new("hub_sagas_total", "Sagas that have ended, by outcome: completed or compensated"),
+        let ended = register_int_counter_vec_with_registry!(
+            "hub_sagas_total",
+            "Sagas that have ended, by outcome: completed or compensated",
             &["outcome"],
+            registry
         )?;
         for outcome in [Status::Completed, Status::Compensated] {
             ended.with_label_values(&[outcome.as_str()]);
         }
-        registry.register(Box::new(ended.clone()))?;
         registry.register(Box::new(Gauges {
             state: ports.registry.clone(),
             clock: Arc::clone(&ports.clock),

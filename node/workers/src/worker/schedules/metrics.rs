@@ -7,7 +7,7 @@ use imbl::ordmap::DiffItem;
 use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{IntCounterVec, IntGaugeVec, Opts};
+use prometheus::{IntCounterVec, IntGaugeVec, Opts, register_int_counter_vec_with_registry};
 
 use crate::worker::Registry;
 
@@ -22,12 +22,11 @@ impl Metrics {
         registry: &prometheus::Registry,
         state: Registry,
     ) -> Result<Self, prometheus::Error> {
-        let runs = IntCounterVec::new(
-            Opts::new(
-                "hub_schedule_runs_total",
-                "Runs of schedules, by result: fired, overlap, missed or denied",
-            ),
+        let runs = register_int_counter_vec_with_registry!(
+            "hub_schedule_runs_total",
+            "Runs of schedules, by result: fired, overlap, missed or denied",
             &["result"],
+            registry
         )?;
         for result in
             [FIRED, SkipReason::Overlap.as_str(), SkipReason::Missed.as_str(), SkipReason::Denied.as_str()]
@@ -41,7 +40,6 @@ impl Metrics {
             ),
             &["schedule"],
         )?;
-        registry.register(Box::new(runs.clone()))?;
         registry.register(Box::new(LastRuns { state, gauge, update_lock: Mutex::default() }))?;
         Ok(Self { runs })
     }

@@ -9,7 +9,7 @@ use hub_core::id::ServiceName;
 use hub_core::port::StoreError;
 use hub_core::reloadable::Reloadable;
 use hub_core::time::Timestamp;
-use prometheus::{IntCounter, IntCounterVec, Opts};
+use prometheus::{IntCounter, register_int_counter_vec_with_registry};
 
 use super::{BATCH_DELAY, Ports, SWEEP_TIMEOUT};
 use crate::lifecycle::ShutdownTokens;
@@ -55,10 +55,13 @@ impl DeadLetterRetention {
         retention: Reloadable<Option<Duration>>,
         metrics: &prometheus::Registry,
     ) -> prometheus::Result<Self> {
-        let about = "Dead letters deleted, by the limit that they exceeded: age";
-        let by_limit = IntCounterVec::new(Opts::new("hub_dead_letters_dropped_total", about), &["limit"])?;
+        let by_limit = register_int_counter_vec_with_registry!(
+            "hub_dead_letters_dropped_total",
+            "Dead letters deleted, by the limit that they exceeded: age",
+            &["limit"],
+            metrics
+        )?;
         let dropped = by_limit.get_metric_with_label_values(&["age"])?;
-        metrics.register(Box::new(by_limit))?;
         Ok(Self { retention, unlogged: BTreeMap::new(), announced: None, dropped })
     }
 

@@ -11,7 +11,7 @@ use hub_core::id::ServiceName;
 use hub_core::port::{AuditLog, Clock, MessageStore, StoreError, SweepReport, TransactionStore};
 use hub_core::reloadable::Reloadable;
 use hub_core::time::Timestamp;
-use prometheus::{IntCounterVec, Opts};
+use prometheus::{IntCounterVec, register_int_counter_vec_with_registry};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 
@@ -98,14 +98,12 @@ impl Options {
     /// # Errors
     /// Its metrics are registered already.
     pub fn build(self, ports: Ports) -> Result<Sweeper, prometheus::Error> {
-        let swept = IntCounterVec::new(
-            Opts::new(
-                "hub_swept_messages_total",
-                "Messages ended or deleted by the sweeper, by end: expired, buried (too old) or pruned",
-            ),
+        let swept = register_int_counter_vec_with_registry!(
+            "hub_swept_messages_total",
+            "Messages ended or deleted by the sweeper, by end: expired, buried (too old) or pruned",
             &["end"],
+            ports.metrics
         )?;
-        ports.metrics.register(Box::new(swept.clone()))?;
         // Shown from the start, at zero.
         for end in ["expired", "buried", "pruned"] {
             swept.get_metric_with_label_values(&[end])?;

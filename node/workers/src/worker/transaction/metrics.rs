@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use hub_core::id::ServiceName;
 use hub_core::transaction::{Call, CallResult, Decision, Outcome, Reason, Transaction, Vote};
-use prometheus::{Gauge, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry};
+use prometheus::{
+    Gauge, HistogramVec, IntCounter, IntCounterVec, Registry, register_gauge_with_registry,
+    register_histogram_vec_with_registry, register_int_counter_vec_with_registry,
+    register_int_counter_with_registry,
+};
 
 use super::session::VOTE_TIMEOUT_REASON;
 use crate::worker::labels::Labels;
@@ -27,43 +31,38 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let counter =
-            |name: &str, help: &str, labels: &[&str]| IntCounterVec::new(Opts::new(name, help), labels);
-        let metrics = Self {
-            transactions: counter(
+        Ok(Self {
+            transactions: register_int_counter_vec_with_registry!(
                 "hub_transactions_total",
                 "Transactions decided, by mode, outcome and reason",
                 &["mode", "outcome", "reason"],
+                registry
             )?,
-            phases: HistogramVec::new(
-                HistogramOpts::new(
-                    "hub_transaction_phase_seconds",
-                    "Duration of a transaction phase, in seconds, by phase",
-                )
-                .buckets(vec![0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 30.0]),
+            phases: register_histogram_vec_with_registry!(
+                "hub_transaction_phase_seconds",
+                "Duration of a transaction phase, in seconds, by phase",
                 &["phase"],
+                vec![0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 30.0],
+                registry
             )?,
-            callbacks: counter(
+            callbacks: register_int_counter_vec_with_registry!(
                 "hub_transaction_callbacks_total",
                 "Calls to transaction participants, by service, phase and class of the answer",
                 &["service", "phase", "class"],
+                registry
             )?,
-            orphans: IntCounter::new(
+            orphans: register_int_counter_with_registry!(
                 "hub_held_messages_dropped_total",
                 "Held messages cancelled because no transaction contains them",
+                registry
             )?,
-            undecided: Gauge::new(
+            undecided: register_gauge_with_registry!(
                 "hub_held_message_oldest_undecided_seconds",
                 "Time that the oldest held message has waited for its sender's overdue decision, in seconds; 0 if none is overdue; reported only by the leader",
+                registry
             )?,
             labels: Labels::new(MAX_LABELS),
-        };
-        registry.register(Box::new(metrics.transactions.clone()))?;
-        registry.register(Box::new(metrics.phases.clone()))?;
-        registry.register(Box::new(metrics.callbacks.clone()))?;
-        registry.register(Box::new(metrics.orphans.clone()))?;
-        registry.register(Box::new(metrics.undecided.clone()))?;
-        Ok(metrics)
+        })
     }
 
     /// Counts a call of a participant; if `call` is `None`, a call for its status.

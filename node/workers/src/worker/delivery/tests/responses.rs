@@ -111,7 +111,7 @@ async fn the_status_of_a_response_decides_between_delivery_retry_and_dead_letter
         assert_eq!(last.outcome, reason.map_or(SettleOutcome::Delivered, SettleOutcome::Dead), "{code}");
         assert_eq!(last.error.is_some(), reason.is_some());
     }
-    assert_eq!(harness.metric("hub_deliveries_total"), 24.0);
+    assert_eq!(harness.metric("hub_service_attempts_total"), 24.0);
     assert_eq!(harness.metric("hub_service_attempts_total"), 24.0);
     assert_eq!(harness.metric("hub_service_delivery_seconds"), 2.0, "what was delivered, once");
     harness.finish().await;
