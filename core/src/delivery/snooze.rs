@@ -1,22 +1,19 @@
 //! The snooze: a delay of one message that its target asks for, and that uses no retry.
 //!
-//! It is stored as an uncounted retry whose attempt has the error class [`Attempt::SNOOZED`]. Nodes write
-//! that class only from [`Formats::V0_6`] on, so the stores can act on it, and older logs replay unchanged.
+//! It is stored as an uncounted retry whose attempt has the error class [`Attempt::SNOOZED`].
 //!
 //! [`Attempt::SNOOZED`]: crate::message::Attempt::SNOOZED
 
 use std::time::Duration;
 
 use super::MAX_LEASE;
-use crate::control::Formats;
-use crate::id::MessageId;
 
 /// What a target asks for with `Hub-Snooze`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Snooze {
     /// A delay that uses no retry.
     Free(Duration),
-    /// A delay of a message that [cannot be snoozed](Self::is_allowed). It is handled like `Retry-After`.
+    /// A delay of a message that cannot be snoozed. It is handled like `Retry-After`.
     Counted(Duration),
     /// The value is not valid.
     Invalid,
@@ -32,13 +29,8 @@ impl Snooze {
     /// wait, so it could miss one with short snoozes again and again.
     pub const OVERDUE_DELAY: Duration = Duration::from_secs(60);
 
-    /// Whether the message can be snoozed. A test message must end with its first attempt.
-    #[must_use]
-    pub fn is_allowed(message: MessageId, formats: Formats) -> bool {
-        formats >= Formats::V0_6 && !message.is_test()
-    }
-
-    /// Reads the value of the header.
+    /// Reads the value of the header. A snooze is not allowed for a test message, which must end with its
+    /// first attempt.
     #[must_use]
     pub fn parse(value: &[u8], is_allowed: bool) -> Self {
         let seconds = str::from_utf8(value).ok().and_then(|text| text.trim().parse::<u64>().ok());
@@ -62,8 +54,6 @@ impl Snooze {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
     use crate::delivery::{AttemptResult, DeadReason, Evidence, Outcome, RetryPolicy};
     use crate::time::Timestamp;
@@ -113,14 +103,5 @@ mod tests {
             assert_eq!(result.outcome, retry_in(0, true), "{value}");
             assert!(result.error.is_some_and(|error| error.contains("Hub-Snooze")), "{value}");
         }
-    }
-
-    #[test]
-    fn neither_older_formats_nor_a_test_message_allow_a_snooze() {
-        let id = MessageId(Uuid::from_u128((7 << 76) | (0b10 << 62)));
-
-        assert!(Snooze::is_allowed(id, Formats::V0_6));
-        assert!(!Snooze::is_allowed(id, Formats::V0_5));
-        assert!(!Snooze::is_allowed(id.for_test(), Formats::V0_6));
     }
 }

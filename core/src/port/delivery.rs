@@ -193,11 +193,6 @@ pub trait DeliverySlots: Send + Sync + 'static {
         FlowCounts::default()
     }
 
-    /// Whether all nodes can read flows in the log of the built-in store.
-    fn may_log_flows(&self) -> bool {
-        true
-    }
-
     /// Whether all nodes of the built-in store recognise a repeated take by its tag.
     fn may_tag_takes(&self) -> bool {
         true

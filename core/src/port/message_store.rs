@@ -337,8 +337,7 @@ pub trait MessageStore: Send + Sync + 'static {
         outcomes
     }
 
-    /// Like [`cancel`](Self::cancel), but a message that was ever claimed is a conflict. Needs
-    /// [`Formats::V0_6`](crate::control::Formats::V0_6).
+    /// Like [`cancel`](Self::cancel), but a message that was ever claimed is a conflict.
     async fn cancel_untried(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError>;
 
     /// Sends a dead letter again: same id, attempts kept, `retry_count` reset. It joins the end of its

@@ -307,13 +307,11 @@ impl Feed {
     fn stamp_flows(&self, now: Timestamp, insert: &mut Insert) {
         let scheduled_limit = self.scheduled_limit.get().and_then(ScheduledLimit::get);
         let shared = insert.limits;
-        let may_log_flows = self.slots.may_log_flows();
 
         for item in &mut insert.items {
-            let flow = FlowKey::from(&item.message);
-            item.flow = if may_log_flows { flow } else { FlowKey::UNKNOWN };
+            item.flow = FlowKey::from(&item.message);
 
-            let own = self.rooms.admit(&item.message, flow, shared, scheduled_limit, now);
+            let own = self.rooms.admit(&item.message, item.flow, shared, scheduled_limit, now);
             let own = self.flows.schedulers.limits_for(&item.message.target, item.flow, own, now);
             item.limits = (own != shared && shared != BacklogLimits::NONE).then_some(own);
         }

@@ -18,13 +18,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use hub_core::control::{Formats, State};
 use hub_core::port::{Check, CheckStatus, CopyBarrier};
 use tokio::sync::watch;
 
 pub use self::keys::CopyKey;
 pub use self::writer::{CopyWriter, Ports};
-use super::Registry;
 
 /// What this node knows about the copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,23 +45,13 @@ struct Status {
 /// The copy as the rest of the node sees it.
 #[derive(Clone)]
 pub struct ControlCopy {
-    registry: Registry,
     has_key: bool,
     status: watch::Receiver<Status>,
     /// The highest revision that somebody has waited for.
     wanted: Arc<watch::Sender<u64>>,
 }
 
-/// Nodes of an older version would lead without writing the copy.
-fn has_copy_formats(state: &State) -> bool {
-    state.formats >= Formats::V0_6
-}
-
 impl ControlCopy {
-    fn is_enabled(&self) -> bool {
-        self.has_key && has_copy_formats(&self.registry.borrow())
-    }
-
     /// The check for `/readyz`.
     #[must_use]
     pub fn check(&self) -> Check {
@@ -73,9 +61,6 @@ impl ControlCopy {
             (Progress::Forbidden(explanation), _) => (CheckStatus::Failing, explanation),
             _ if !self.has_key => {
                 (CheckStatus::Ok, "the database gets no copy without a SECRET_KEY".to_owned())
-            }
-            _ if !self.is_enabled() => {
-                (CheckStatus::Ok, "the database gets a copy once the upgrade is finished".to_owned())
             }
             (_, Some(refusal)) => (
                 CheckStatus::Degraded,
@@ -99,9 +84,8 @@ impl ControlCopy {
 
     /// How long ago the copy was last known to be current. Zero if the cluster keeps none.
     fn lag(&self, now: Instant) -> Duration {
-        let is_enabled = self.is_enabled();
         match self.status.borrow().progress {
-            Progress::Copied { at, .. } if is_enabled => now.saturating_duration_since(at),
+            Progress::Copied { at, .. } if self.has_key => now.saturating_duration_since(at),
             _ => Duration::ZERO,
         }
     }
@@ -110,7 +94,7 @@ impl ControlCopy {
 #[async_trait]
 impl CopyBarrier for ControlCopy {
     async fn wait_for(&self, revision: u64) {
-        if !self.is_enabled() {
+        if !self.has_key {
             return;
         }
         self.wanted.send_if_modified(|wanted| {

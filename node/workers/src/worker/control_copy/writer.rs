@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::changes::Changes;
 use super::ownership::{Conflict, find_conflict};
-use super::{ControlCopy, CopyKey, Progress, Status, has_copy_formats};
+use super::{ControlCopy, CopyKey, Progress, Status};
 use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::Registry;
 use crate::worker::failure_log::log_failure;
@@ -91,7 +91,6 @@ impl CopyWriter {
         let status = watch::Sender::new(Status { progress, refusal: None });
         let wanted = Arc::new(watch::Sender::new(0));
         let copy = ControlCopy {
-            registry: ports.registry.clone(),
             has_key: ports.key.is_some(),
             status: status.subscribe(),
             wanted: Arc::clone(&wanted),
@@ -142,7 +141,7 @@ impl CopyWriter {
         match (conflict, &self.ports.key, term) {
             (Some((Conflict::NewCluster, explanation)), ..) => self.publish(Progress::Forbidden(explanation)),
             (Some((_, explanation)), ..) => self.publish(Progress::Foreign(explanation)),
-            (None, Some(key), Some(term)) if has_copy_formats(&state) && state.cluster.is_some() => {
+            (None, Some(key), Some(term)) if state.cluster.is_some() => {
                 self.status.send_modify(|status| self.forget_conflict(status));
                 return self.lead(key, term, header).await;
             }

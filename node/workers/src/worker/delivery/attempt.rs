@@ -328,11 +328,9 @@ impl AttemptRunner {
     }
 
     /// The snooze that a response asks for. `Hub-Unreadable` takes precedence, as in a nack.
-    fn requested_snooze(&self, claimed: &Claimed, response: &CallResponse) -> Option<Snooze> {
+    fn requested_snooze(claimed: &Claimed, response: &CallResponse) -> Option<Snooze> {
         let value = response.snooze.as_ref().filter(|_| response.unreadable.is_none())?;
-        let formats = self.shared.registry().borrow().formats;
-
-        Some(Snooze::parse(value.as_bytes(), Snooze::is_allowed(claimed.message.id, formats)))
+        Some(Snooze::parse(value.as_bytes(), !claimed.message.id.is_test()))
     }
 
     /// Interprets a response or a failure by the service's rules for retries.
@@ -449,7 +447,7 @@ impl AttemptRunner {
             });
         let result = result.map(|full| full.response);
         let Moment { time: now, date } = self.shared.clock.moment();
-        let snooze = result.as_ref().ok().and_then(|response| self.requested_snooze(claimed, response));
+        let snooze = result.as_ref().ok().and_then(|response| Self::requested_snooze(claimed, response));
         let target_response = match &result {
             Ok(response) => TargetResponse::Http {
                 status: response.status,

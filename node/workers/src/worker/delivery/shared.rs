@@ -114,10 +114,6 @@ impl DeliverySlots for Handle {
         self.0.table.lock().target(target).map(|slots| slots.flows.clone()).unwrap_or_default()
     }
 
-    fn may_log_flows(&self) -> bool {
-        self.0.registry.borrow().formats >= Formats::V0_6
-    }
-
     fn may_tag_takes(&self) -> bool {
         self.0.registry.borrow().formats >= Formats::V0_7
     }

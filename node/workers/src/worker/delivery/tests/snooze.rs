@@ -1,24 +1,7 @@
 //! Targets that snooze a message.
 
-use hub_core::control::Formats;
-
 use super::target::{Action, Target};
 use super::*;
-
-/// Sends a message with three retries to a target that snoozes it five times, and then takes it.
-async fn snooze_five_times(formats: Formats, end: Status) -> (Harness, queue::Row) {
-    let respond = |number| {
-        if number < 5 { Action::With(423, "hub-snooze", "1".to_owned()) } else { Action::Status(200) }
-    };
-    let target = Target::start(respond).await;
-    let harness = Harness::start(Options::default()).await;
-    harness.registry.send_modify(|state| state.formats = formats);
-    harness.register(service("shop", &[&target.url]));
-
-    let id = harness.send(harness.message("shop"));
-    let row = harness.wait_status(id, end).await;
-    (harness, row)
-}
 
 fn count_snoozes(row: &queue::Row) -> usize {
     row.ends.iter().filter_map(|end| end.attempt.as_ref()).filter(|attempt| attempt.is_snooze()).count()
@@ -33,7 +16,6 @@ async fn a_push_says_how_often_its_message_was_snoozed() {
     })
     .await;
     let harness = Harness::start(Options::default()).await;
-    harness.registry.send_modify(|state| state.formats = Formats::NEWEST);
     harness.register(service("shop", &[&target.url]));
 
     let id = harness.send(harness.message("shop"));
@@ -50,7 +32,16 @@ async fn a_push_says_how_often_its_message_was_snoozed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_message_can_be_snoozed_more_often_than_it_has_retries() {
-    let (harness, row) = snooze_five_times(Formats::V0_6, Status::Delivered).await;
+    let respond = |number| {
+        if number < 5 { Action::With(423, "hub-snooze", "1".to_owned()) } else { Action::Status(200) }
+    };
+    let target = Target::start(respond).await;
+    let harness = Harness::start(Options::default()).await;
+    harness.register(service("shop", &[&target.url]));
+
+    // It has three retries.
+    let id = harness.send(harness.message("shop"));
+    let row = harness.wait_status(id, Status::Delivered).await;
 
     assert_eq!((row.retry_count, count_snoozes(&row)), (0, 5));
     assert!(harness.clock.now().since(row.message.created_at) >= Duration::from_secs(5));
@@ -58,8 +49,14 @@ async fn a_message_can_be_snoozed_more_often_than_it_has_retries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snooze_uses_a_retry_until_the_upgrade_is_finished() {
-    let (harness, row) = snooze_five_times(Formats::V0_5, Status::DeadLetter).await;
+async fn the_snooze_of_a_test_message_uses_a_retry() {
+    let target = Target::start(|_| Action::With(423, "hub-snooze", "1".to_owned())).await;
+    let harness = Harness::start(Options::default()).await;
+    harness.register(service("shop", &[&target.url]));
+
+    let message = harness.message("shop");
+    let id = harness.send(Message { id: message.id.for_test(), ..message });
+    let row = harness.wait_status(id, Status::DeadLetter).await;
 
     assert_eq!((row.retry_count, count_snoozes(&row)), (3, 0));
     harness.finish().await;
