@@ -96,9 +96,9 @@ impl Unreadable {
         [Self::Type, Self::Content].into_iter().find(|part| part.error_class() == class)
     }
 
-    /// The part that has this [description](Self::describe). Only for a claim, which has the text of the last
-    /// error but not its attempt: to read that would cost a query for every retry. Elsewhere use
-    /// [`Self::of`].
+    /// The part that has this [description](Self::describe). Only for a claim: the stores keep the text of
+    /// the last error beside the message, but its class only with the attempt, which would cost a query for
+    /// every retry. Elsewhere use [`Self::of`].
     #[must_use]
     pub fn from_description(text: &str) -> Option<Self> {
         [Self::Type, Self::Content].into_iter().find(|part| part.describe() == text)
@@ -113,7 +113,7 @@ impl Unreadable {
         }
     }
 
-    /// A readable description.
+    /// A readable description. It is stored and [read back](Self::from_description), so it must not change.
     #[must_use]
     pub const fn describe(self) -> &'static str {
         match self {
@@ -206,6 +206,16 @@ mod tests {
             assert!(total.abs_diff(DEPLOY_TIME) < Duration::from_secs(1), "{total:?}");
             assert!(retries.iter().all(|retry| !retry.counted));
             assert_eq!(after(last), Err(DeadReason::Rejected));
+        }
+    }
+
+    #[test]
+    fn the_descriptions_that_releases_have_stored_are_recognised() {
+        for (stored, part) in [
+            ("the target has no handler for this message type", Unreadable::Type),
+            ("the content does not fit what the target's handler expects", Unreadable::Content),
+        ] {
+            assert_eq!(Unreadable::from_description(stored), Some(part));
         }
     }
 

@@ -1,4 +1,16 @@
 //! Writes the markers while this node leads, and tells the cluster when the database has lost one.
+//!
+//! - A *marker* is a row that the leader writes to the database, and then records in the control state. It is
+//!   written only if the database has the marker before it. So a database that has the newest recorded marker
+//!   has every write that came before that.
+//! - A *series* is the markers of one run of the writer: they share a random id, and are numbered from 1. Any
+//!   failure ends it, so that a later write cannot be mistaken for one that was lost.
+//! - A *request* comes from [`Markers::record`], and is answered once a marker that was written after it is
+//!   recorded.
+//! - The *change token* is a number from the database that changes whenever a message does. Without requests,
+//!   a marker is written only if it has changed.
+//! - A *rewind* is a database that lacks the newest recorded marker: it went back in time, for example in a
+//!   failover to a standby that was behind.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +34,6 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// Most messages in one lookup.
 const LOOKUP_BATCH: usize = 1_000;
 
-/// See the module.
 pub struct MarkerWriter {
     shared: Shared,
     ids: Arc<dyn IdSource>,
@@ -53,6 +64,7 @@ impl MarkerWriter {
         Ok((Self { shared: shared.clone(), ids, requests: Mutex::new(receiver) }, Markers(Some(shared))))
     }
 
+    /// Writes one series after another.
     async fn lead(&self) {
         let throttle = LogThrottle::default();
         loop {
@@ -65,7 +77,7 @@ impl MarkerWriter {
         }
     }
 
-    /// Writes markers under a new writer id, until a step fails or the newest marker is missing.
+    /// Writes a new series, until a step fails or the newest marker is missing.
     async fn write_series(&self) -> Result<(), StepError> {
         let ports = &self.shared.ports;
         let mut requests = self.requests.lock().await;
@@ -84,14 +96,14 @@ impl MarkerWriter {
 
         let series = self.ids.request_id().0;
         let mut sequence = 1;
-        let mut marked_changes = None;
+        let mut marked_token = None;
 
         loop {
             // An idle database gets no new marker, so that it cannot lose one.
             let mut is_needed = !waiting.is_empty();
             if !is_needed {
-                let changes = self.shared.store.change_token(ports.deadline()).await?;
-                is_needed = marked_changes.replace(changes) != Some(changes);
+                let token = self.shared.store.change_token(ports.deadline()).await?;
+                is_needed = marked_token.replace(token) != Some(token);
             }
 
             if is_needed {
@@ -115,7 +127,8 @@ impl MarkerWriter {
         }
     }
 
-    /// The last step replaces the lost marker. If this node dies before it, the next leader finds the same
+    /// Records that the database may lack writes from `since` on, and gives it a new marker. Only the last
+    /// step replaces `lost` in the control state: if this node dies before it, the next leader finds the same
     /// loss.
     async fn report_rewind(&self, lost: Marker, since: Timestamp) -> Result<(), StepError> {
         let ports = &self.shared.ports;
@@ -128,7 +141,8 @@ impl MarkerWriter {
         ports.propose(Command::Database(DatabaseCommand::Rewound { lost, marker, since })).await
     }
 
-    /// Looks up the messages of all transactions in the control state.
+    /// Reports those messages of the transactions in the control state that the database lacks. Leaves out
+    /// those that are older than both `since` and the retention, because the store may have deleted them.
     async fn report_lost_messages(&self, since: Timestamp) -> Result<(), StepError> {
         let ports = &self.shared.ports;
         let since = since.min(self.shared.retained_since());
