@@ -1,5 +1,9 @@
 //! Ports in memory: small enough to understand, strict enough to catch mistakes of the API.
 
+#[path = "../../../storage/src/suite/local/replicator.rs"]
+#[allow(warnings, clippy::all, clippy::pedantic, reason = "each crate uses a part of it")]
+mod replicator;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -21,7 +25,7 @@ use hub_core::port::{
     ClusterError, ClusterStatus, Committed, Consistency, DeadLetterOutcome, Entry, Erasure, Group,
     GroupStatus, HealthReports, HeartbeatError, Heartbeats, IdSource, KeyUse, Leadership, LiveBreaker,
     MemoryMachine, MessageStore, NodeStatus, PeerQueryError, PeerWindow, ProposeError, QuorumCheck,
-    ReadError, Readiness, Replicator, RetryScope, Role, StoreError, Submitted, SweepReport, Trouble,
+    ReadError, Readiness, RetryScope, Role, StoreError, Submitted, SweepReport, Trouble,
 };
 use hub_core::registry::CheckKind;
 use hub_core::time::{Moment, Timestamp};
@@ -29,6 +33,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use self::replicator::{FakeLog, FakeReplicator, Written};
 use crate::backups::FakeBackups;
 use crate::fake_cache::FakeCache;
 use crate::fake_direct::FakeDirect;
@@ -530,17 +535,18 @@ impl FakeStore {
 
 type CommandFilter = fn(&Command) -> bool;
 
+/// The control group, which another node leads.
+pub type FakeControl = FakeReplicator<ControlLog>;
+
 /// The real control machine, applied at once.
-pub struct FakeControl {
+pub struct ControlLog {
     machine: Mutex<(u64, Machine)>,
     state: watch::Sender<State>,
     pub fault: Mutex<Option<ProposeError>>,
     /// The commands that `fault` concerns; all if `None`.
     pub faulty: Mutex<Option<CommandFilter>>,
-    pub read_fault: Mutex<Option<ReadError>>,
     /// Proposals are never answered.
     pub stuck: Mutex<bool>,
-    pub barriers: AtomicU64,
 }
 
 /// An empty state that writes the oldest formats with which a node serves.
@@ -552,7 +558,7 @@ pub fn empty_machine() -> Machine {
     machine
 }
 
-impl Default for FakeControl {
+impl Default for ControlLog {
     fn default() -> Self {
         let machine = empty_machine();
         Self {
@@ -560,14 +566,12 @@ impl Default for FakeControl {
             machine: Mutex::new((0, machine)),
             fault: Mutex::default(),
             faulty: Mutex::default(),
-            read_fault: Mutex::default(),
             stuck: Mutex::default(),
-            barriers: AtomicU64::default(),
         }
     }
 }
 
-impl FakeControl {
+impl ControlLog {
     pub fn view(&self) -> State {
         self.state.borrow().clone()
     }
@@ -608,45 +612,23 @@ impl FakeControl {
 }
 
 #[async_trait]
-impl Replicator<Command, Reply> for FakeControl {
-    async fn propose(
-        &self,
-        proposal: Submitted<Command>,
-        _: Instant,
-    ) -> Result<Committed<Reply>, ProposeError> {
-        let concerns = self.faulty.lock().is_none_or(|faulty| faulty(&proposal.command));
+impl FakeLog for ControlLog {
+    type Command = Command;
+    type Reply = Reply;
+
+    async fn write(&self, _: u64, proposals: Vec<Submitted<Command>>) -> Written<Reply> {
+        let concerns = self.faulty.lock().is_none_or(|faulty| faulty(&proposals[0].command));
         if let Some(fault) = self.fault.lock().clone().filter(|_| concerns) {
             return Err(fault);
         }
         if *self.stuck.lock() {
             return std::future::pending().await;
         }
-        Ok(self.apply(proposal.request, proposal.command))
+        Ok(proposals.into_iter().map(|proposal| self.apply(proposal.request, proposal.command)).collect())
     }
 
-    async fn propose_in_term(
-        &self,
-        _: u64,
-        _: Vec<Submitted<Command>>,
-        _: Instant,
-    ) -> Result<Vec<Committed<Reply>>, ProposeError> {
-        Err(ProposeError::LeadershipMoved)
-    }
-
-    async fn read_barrier(&self, _: Instant) -> Result<u64, ReadError> {
-        self.barriers.fetch_add(1, Ordering::SeqCst);
-        match self.read_fault.lock().clone() {
-            Some(fault) => Err(fault),
-            None => Ok(self.machine.lock().0),
-        }
-    }
-
-    fn leadership(&self) -> Leadership {
-        Leadership { term: 1, leader: Some(NodeId(2)), ready: false }
-    }
-
-    async fn leadership_changed(&self, _: Leadership) -> Leadership {
-        std::future::pending().await
+    async fn catch_up(&self) -> Result<u64, ReadError> {
+        Ok(self.machine.lock().0)
     }
 }
 
@@ -831,7 +813,8 @@ pub struct Fakes {
 
 impl Default for Fakes {
     fn default() -> Self {
-        let control: Arc<FakeControl> = Arc::default();
+        let leadership = Leadership { term: 1, leader: Some(NodeId(2)), ready: false };
+        let control = Arc::new(FakeControl::over(ControlLog::default(), watch::Sender::new(leadership)));
         let heartbeats = FakeHeartbeats {
             control: Arc::clone(&control),
             received: Mutex::default(),

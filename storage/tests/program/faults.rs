@@ -1,7 +1,10 @@
 //! Tests of the store when proposals fail, answers are lost and leadership moves: nothing is done twice,
 //! nothing is reported as done that was not, and no message waits for the end of an unused lease.
 
-use std::collections::VecDeque;
+#[path = "../../../storage/src/suite/local/replicator.rs"]
+#[allow(warnings, clippy::all, clippy::pedantic, reason = "each crate uses a part of it")]
+mod replicator;
+
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -11,9 +14,9 @@ use hub_core::delivery::{AttemptOutcome, Claim, LEASE_GRACE_PERIOD, SettleOutcom
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Attempt, NewMessage, Record, Status};
 use hub_core::port::{
-    AcceptMode, AppliedMark, BacklogLimits, CancelOutcome, Clock, Committed, Consistency, ConsumerQueue,
-    DeliveryQueue, Entry, FreeSlots, Leadership, MessageReplicas, MessageStore, ProposeError, QueueSignal,
-    ReadError, Replicator, StateMachine, StoreError, Submitted, Take,
+    AcceptMode, AppliedMark, BacklogLimits, CancelOutcome, Clock, Consistency, ConsumerQueue, DeliveryQueue,
+    Entry, FreeSlots, Leadership, MessageReplicas, MessageStore, ProposeError, QueueSignal, Replicator,
+    StateMachine, StoreError, Submitted, Take,
 };
 use hub_core::time::Timestamp;
 use hub_storage::sqlite::command::{Insert, Item, TakeTag};
@@ -21,124 +24,23 @@ use hub_storage::sqlite::{
     Command, DiskLimit, Feed, Options, Reply, SqliteMachine, Store, StoreOptions, StorePorts,
 };
 use hub_storage::suite::{
-    LocalReplicator, ManualClock, TestSlots, check_every_field, full_message, plain_message, store_ports,
+    ManualClock, TestSlots, check_every_field, full_message, plain_message, store_ports,
 };
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use uuid::Uuid;
+
+use self::replicator::{Fault, LocalReplicator, ProposeCall};
 
 const ME: NodeId = NodeId(1);
 const LEASE: Duration = Duration::from_secs(20);
-
-/// What happens to a proposal.
-#[derive(Clone, Debug)]
-enum Fault {
-    /// It is written.
-    None,
-    /// It is written, but the answer is lost.
-    ResponseLost,
-    /// It is written, but the leader dies before it answers. The replicator proposes it again, this much
-    /// later.
-    Repeated(Duration),
-    /// It is not written.
-    Rejected(ProposeError),
-}
-
-/// How the store made a proposal.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum ProposeCall {
-    Anywhere(RequestId),
-    InTerm(u64, RequestId),
-}
-
-/// A local replicator that treats the next proposals as planned, and records how they were made.
-struct FaultyReplicator {
-    local: Arc<LocalReplicator<SqliteMachine>>,
-    clock: Arc<ManualClock>,
-    tasks: TaskTracker,
-    plan: Mutex<VecDeque<Fault>>,
-    calls: Mutex<Vec<ProposeCall>>,
-}
-
-impl FaultyReplicator {
-    fn next(&self, call: ProposeCall) -> Fault {
-        self.calls.lock().push(call);
-        self.plan.lock().pop_front().unwrap_or(Fault::None)
-    }
-
-    fn plan(&self, faults: impl IntoIterator<Item = Fault>) {
-        self.plan.lock().extend(faults);
-    }
-
-    fn calls(&self) -> Vec<ProposeCall> {
-        std::mem::take(&mut self.calls.lock())
-    }
-}
-
-fn lost<T>(written: Result<T, ProposeError>) -> Result<T, ProposeError> {
-    written.and_then(|_| Err(ProposeError::Unknown("the answer was lost".to_owned())))
-}
-
-#[async_trait]
-impl Replicator<Command, Reply> for FaultyReplicator {
-    async fn propose(
-        &self,
-        proposal: Submitted<Command>,
-        deadline: Instant,
-    ) -> Result<Committed<Reply>, ProposeError> {
-        match self.next(ProposeCall::Anywhere(proposal.request)) {
-            Fault::None => self.local.propose(proposal, deadline).await,
-            Fault::ResponseLost => lost(self.local.propose(proposal, deadline).await),
-            Fault::Repeated(after) => {
-                self.local.propose(proposal.clone(), deadline).await?;
-                // The new leader has only what is on disk, and first extends all leases.
-                self.local.machine().await.close().await.unwrap();
-                self.clock.advance(after);
-                let command = Command::ExtendLeases(LEASE_GRACE_PERIOD);
-                self.local.propose(Submitted { request: RequestId(Uuid::nil()), command }, deadline).await?;
-                self.local.propose(proposal, deadline).await
-            }
-            Fault::Rejected(error) => Err(error),
-        }
-    }
-
-    /// Writes the proposals even if the caller stops waiting.
-    async fn propose_in_term(
-        &self,
-        term: u64,
-        proposals: Vec<Submitted<Command>>,
-        deadline: Instant,
-    ) -> Result<Vec<Committed<Reply>>, ProposeError> {
-        let fault = self.next(ProposeCall::InTerm(term, proposals[0].request));
-        if let Fault::Rejected(error) = fault {
-            return Err(error);
-        }
-        let local = Arc::clone(&self.local);
-        let write = async move { local.propose_in_term(term, proposals, deadline).await };
-        let written = self.tasks.spawn(write).await.unwrap();
-        if matches!(fault, Fault::ResponseLost) { lost(written) } else { written }
-    }
-
-    async fn read_barrier(&self, deadline: Instant) -> Result<u64, ReadError> {
-        self.local.read_barrier(deadline).await
-    }
-
-    fn leadership(&self) -> Leadership {
-        self.local.leadership()
-    }
-
-    async fn leadership_changed(&self, seen: Leadership) -> Leadership {
-        self.local.leadership_changed(seen).await
-    }
-}
 
 /// No message is refused because of a full disk.
 const NO_LIMIT: DiskLimit = DiskLimit { bytes: 0, percent: 0 };
 
 struct Harness {
     store: Store,
-    replicator: Arc<FaultyReplicator>,
+    replicator: Arc<LocalReplicator<SqliteMachine>>,
     clock: Arc<ManualClock>,
     slots: Arc<TestSlots>,
     folder: tempfile::TempDir,
@@ -170,11 +72,8 @@ async fn with_harness_and_replicas<F: Future<Output = ()>>(
     let options = Options { folder: folder.path().join("db"), readers: 2 };
     let machine = options.open(feed.clone()).await.unwrap();
     let reader = machine.reader();
-    let local = Arc::new(LocalReplicator::new(machine, ME, feed.clone(), clock.clone()));
-    let tasks = TaskTracker::new();
-    let plan = Mutex::default();
-    let calls = Mutex::default();
-    let replicator = Arc::new(FaultyReplicator { local, clock: clock.clone(), tasks, plan, calls });
+    let replicator =
+        Arc::new(LocalReplicator::new(machine, ME, feed.clone(), clock.clone()).with_detached_writes());
     let mut options = StoreOptions::new(folder.path().to_owned());
     options.disk_limit = disk_limit.into();
     let ports = store_ports(replicator.clone(), reader, feed, clock.clone());
@@ -216,7 +115,7 @@ impl Harness {
     /// Damages the content of a message in the database, the first one being number 1.
     async fn damage(&self, number: i64) {
         // Empties the working set, from which the node would deliver the intact message.
-        self.replicator.local.machine().await.close().await.unwrap();
+        self.replicator.machine().await.close().await.unwrap();
         self.overwrite(number, "damaged").await;
     }
 
@@ -266,8 +165,22 @@ impl Harness {
         tokio::time::timeout(Duration::from_secs(60), self.store.next()).await.unwrap()
     }
 
+    /// Waits for a [`Fault::Failover`], and ends it after this time.
+    async fn fail_over(&self, after: Duration) {
+        self.replicator.crashed.notified().await;
+
+        // The new leader has only what is on disk, and first extends all leases.
+        self.replicator.machine().await.close().await.unwrap();
+        self.clock.advance(after);
+        let command = Command::ExtendLeases(LEASE_GRACE_PERIOD);
+        let proposal = Submitted { request: RequestId(Uuid::nil()), command };
+        self.replicator.propose(proposal, self.deadline()).await.unwrap();
+
+        self.replicator.end_failover();
+    }
+
     fn follow(&self, term: u64) {
-        self.replicator.local.lead(Leadership { term, leader: Some(NodeId(2)), ready: false });
+        self.replicator.lead(Leadership { term, leader: Some(NodeId(2)), ready: false });
     }
 }
 
@@ -290,13 +203,13 @@ fn delivered(claim: &Claim, now: Timestamp) -> Settlement {
 #[tokio::test]
 async fn a_lost_answer_is_asked_for_again_under_the_same_request() {
     with_harness(|harness| async move {
-        harness.replicator.plan([Fault::ResponseLost, Fault::ResponseLost]);
+        harness.replicator.plan([Fault::ReplyLost, Fault::ReplyLost]);
         let id = harness.accept(1).await;
-        let ways = harness.replicator.calls();
+        let ways = harness.replicator.take_calls();
         assert_eq!(ways.len(), 3);
         assert!(ways.iter().all(|call| *call == ways[0]), "{ways:?}");
         assert_eq!(harness.store.backlog(&target()).await.unwrap().accepted_total, 1);
-        harness.replicator.plan([Fault::ResponseLost]);
+        harness.replicator.plan([Fault::ReplyLost]);
         let cancelled = harness.store.cancel(id, harness.deadline()).await.unwrap();
         assert_eq!(cancelled, CancelOutcome::Cancelled { may_have_arrived: false });
     })
@@ -307,16 +220,16 @@ async fn a_lost_answer_is_asked_for_again_under_the_same_request() {
 async fn an_unknown_outcome_stays_unknown_until_it_is_known() {
     with_harness(|harness| async move {
         // The second error only says that the second try was not written.
-        harness.replicator.plan([Fault::ResponseLost, Fault::Rejected(ProposeError::NoLeader)]);
+        harness.replicator.plan([Fault::ReplyLost, Fault::Refused(ProposeError::NoLeader)]);
         let answer =
             harness.store.accept(vec![harness.message(1)], AcceptMode::Each, harness.deadline()).await;
         assert!(matches!(answer, Err(StoreError::Unknown(_))), "{answer:?}");
-        harness.replicator.plan([Fault::Rejected(ProposeError::NoLeader)]);
+        harness.replicator.plan([Fault::Refused(ProposeError::NoLeader)]);
         let answer =
             harness.store.accept(vec![harness.message(2)], AcceptMode::Each, harness.deadline()).await;
         assert!(matches!(answer, Err(StoreError::Unavailable { retryable: true, .. })), "{answer:?}");
         // The deadline passes while the outcome is unknown.
-        harness.replicator.plan(vec![Fault::ResponseLost; 1_000]);
+        harness.replicator.plan(vec![Fault::ReplyLost; 1_000]);
         let soon = harness.clock.instant() + Duration::from_millis(100);
         let answer = harness.store.accept(vec![harness.message(3)], AcceptMode::Each, soon).await;
         assert!(matches!(answer, Err(StoreError::Unknown(_))), "{answer:?}");
@@ -329,30 +242,30 @@ async fn settlements_go_through_the_new_leader_and_take_effect_once() {
     with_harness(|harness| async move {
         let ids = [harness.accept(1).await, harness.accept(2).await];
         let claimed = harness.claim().await.unwrap();
-        harness.replicator.calls();
+        harness.replicator.take_calls();
         // As the leader, whose first answer is lost: the repeat is recognised by its attempt.
-        harness.replicator.plan([Fault::ResponseLost]);
+        harness.replicator.plan([Fault::ReplyLost]);
         let now = harness.clock.now();
         let settled = harness.store.settle(vec![delivered(&claimed[0].claim, now)], harness.deadline()).await;
         assert_eq!(settled.unwrap(), [true]);
-        let ways = harness.replicator.calls();
+        let ways = harness.replicator.take_calls();
         assert!(
             matches!(ways[..], [ProposeCall::InTerm(1, first), ProposeCall::InTerm(1, again)] if first == again),
             "{ways:?}"
         );
         // Leadership moves between the check and the proposal. So the proposal goes to the new leader, and
         // the claim still holds.
-        harness.replicator.plan([Fault::Rejected(ProposeError::LeadershipMoved)]);
+        harness.replicator.plan([Fault::Refused(ProposeError::LeadershipMoved)]);
         let settle = harness.store.settle(vec![delivered(&claimed[1].claim, now)], harness.deadline());
         let moved = async {
-            while harness.replicator.calls().is_empty() {
+            while harness.replicator.take_calls().is_empty() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             harness.follow(2);
         };
         let (settled, ()) = tokio::join!(settle, moved);
         assert_eq!(settled.unwrap(), [true]);
-        let ways = harness.replicator.calls();
+        let ways = harness.replicator.take_calls();
         assert!(matches!(ways[..], [ProposeCall::Anywhere(_)]), "{ways:?}");
         for id in ids {
             assert_eq!(harness.status(id).await, Status::Delivered);
@@ -360,7 +273,7 @@ async fn settlements_go_through_the_new_leader_and_take_effect_once() {
         let record = harness.store.get(ids[0], Consistency::Stale, harness.deadline()).await.unwrap().unwrap();
         assert_eq!(record.attempts.len(), 1);
         // There is no leader, so the settlement was certainly not written. The store says so.
-        harness.replicator.plan([Fault::Rejected(ProposeError::NoLeader)]);
+        harness.replicator.plan([Fault::Refused(ProposeError::NoLeader)]);
         let late = harness.store.settle(vec![delivered(&claimed[0].claim, now)], harness.deadline()).await;
         assert!(matches!(late, Err(StoreError::Unavailable { retryable: true, .. })), "{late:?}");
     })
@@ -374,13 +287,13 @@ async fn settlements_in_parts_are_not_certainly_undone_when_one_part_fails() {
         let claimed = harness.claim().await.unwrap();
         let one = delivered(&claimed[0].claim, harness.clock.now());
         // More than fit into one entry.
-        harness.replicator.plan([Fault::None, Fault::Rejected(ProposeError::NoLeader)]);
+        harness.replicator.plan([None, Some(Fault::Refused(ProposeError::NoLeader))]);
         let answer = harness.store.settle(vec![one.clone(); 1_200], harness.deadline()).await;
         assert!(matches!(answer, Err(StoreError::Unknown(_))), "{answer:?}");
-        harness.replicator.calls();
+        harness.replicator.take_calls();
         let repeated = harness.store.settle(vec![one; 1_200], harness.deadline()).await;
         assert_eq!(repeated.unwrap(), [true; 1_200]);
-        assert_eq!(harness.replicator.calls().len(), 3, "as few commands as possible");
+        assert_eq!(harness.replicator.take_calls().len(), 3, "as few commands as possible");
     })
     .await;
 }
@@ -389,7 +302,7 @@ async fn settlements_in_parts_are_not_certainly_undone_when_one_part_fails() {
 async fn claims_whose_answer_is_lost_are_given_back() {
     with_harness(|harness| async move {
         let ids = [harness.accept(1).await, harness.accept(2).await];
-        harness.replicator.plan([Fault::ResponseLost]);
+        harness.replicator.plan([Fault::ReplyLost]);
         let answer = harness.claim().await;
         assert!(matches!(answer, Err(StoreError::Unknown(_))), "{answer:?}");
         // The clock does not move, so no lease ends.
@@ -410,8 +323,9 @@ async fn a_take_that_is_proposed_twice_gets_its_first_leases_and_no_others() {
             let ids = [harness.accept(1).await, harness.accept(2).await, harness.accept(3).await];
             assert_eq!(harness.take(1).await.unwrap().len(), 1, "the lease of another consumer");
 
-            harness.replicator.plan([Fault::Repeated(failover)]);
-            let taken = harness.take(1).await.unwrap();
+            harness.replicator.plan([Fault::Failover]);
+            let (taken, ()) = tokio::join!(harness.take(1), harness.fail_over(failover));
+            let taken = taken.unwrap();
 
             let lease_end = harness.clock.now().plus(LEASE);
             let claim = Claim { message: ids[1], owner: NodeId::CONSUMER, term: 0, attempt: 1, lease_end };
@@ -456,7 +370,7 @@ async fn the_leases_of_a_take_with_an_unknown_outcome_are_released_and_use_no_re
         let ids = [harness.accept(1).await, harness.accept(2).await, harness.accept(3).await];
         assert_eq!(harness.take(1).await.unwrap().len(), 1, "the lease of another consumer");
 
-        harness.replicator.plan([Fault::ResponseLost, Fault::Rejected(ProposeError::NoLeader)]);
+        harness.replicator.plan([Fault::ReplyLost, Fault::Refused(ProposeError::NoLeader)]);
         let answer = harness.take(1).await;
         assert!(matches!(answer, Err(StoreError::Unknown(_))), "{answer:?}");
 
@@ -650,13 +564,13 @@ async fn without_free_disk_new_messages_are_refused_and_all_else_goes_on() {
         let refused =
             harness.store.accept(vec![harness.message(1)], AcceptMode::Each, harness.deadline()).await;
         assert!(matches!(refused, Err(StoreError::DiskLow)), "{refused:?}");
-        assert_eq!(harness.replicator.calls(), [], "nothing was proposed");
+        assert_eq!(harness.replicator.take_calls(), [], "nothing was proposed");
         // Messages that other nodes accept are still replicated, claimed and settled here.
         for number in [2, 3] {
             let items = vec![Item::from(harness.message(number))];
             let command = Command::Insert(Insert::new(items, false, BacklogLimits::NONE));
             let proposal = Submitted { request: RequestId(Uuid::nil()), command };
-            harness.replicator.local.propose(proposal, harness.deadline()).await.unwrap();
+            harness.replicator.propose(proposal, harness.deadline()).await.unwrap();
         }
         let claimed = harness.claim().await.unwrap();
         assert_eq!(claimed.len(), 2);
@@ -715,7 +629,7 @@ async fn a_node_that_refuses_messages_gets_room_again_without_a_commit() {
             }
         };
         tokio::time::timeout(Duration::from_secs(60), smaller).await.unwrap();
-        assert_eq!(harness.replicator.calls(), [], "nothing was proposed");
+        assert_eq!(harness.replicator.take_calls(), [], "nothing was proposed");
     })
     .await;
 }

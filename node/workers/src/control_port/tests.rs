@@ -10,7 +10,7 @@ use hub_core::control::{Command, Member, Refusal, Reply, State};
 use hub_core::id::NodeId;
 use hub_core::port::{
     Check, CheckStatus, Clock, ClusterControl, ClusterError, Committed, Group, GroupStatus, Leadership,
-    ProposeError, ReadError, Replicator, Role, Submitted, Trouble,
+    Replicator, Role, Submitted, Trouble,
 };
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
@@ -21,6 +21,7 @@ use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::Tasks;
+use crate::replicator::{FakeLog, FakeReplicator, Written};
 
 /// A group that changes its leader on request, after a set number of failures.
 struct FakeGroup {
@@ -71,29 +72,24 @@ impl GroupAdmin for FakeGroup {
 }
 
 /// A control group that applies commands at once, and whose draining node hands over like a real one.
-struct FakeControl {
+struct MemberLog {
     state: watch::Sender<State>,
     groups: Vec<Arc<FakeGroup>>,
 }
 
-#[async_trait]
-impl Replicator<Command, Reply> for FakeControl {
-    async fn propose(
-        &self,
-        proposal: Submitted<Command>,
-        _deadline: Instant,
-    ) -> Result<Committed<Reply>, ProposeError> {
-        let (node, draining) = match proposal.command {
+impl MemberLog {
+    async fn apply(&self, command: Command) -> Reply {
+        let (node, draining) = match command {
             Command::SetDraining { node, draining } => (node, draining),
             Command::Remove { node } => {
                 self.state.send_modify(|state| drop(state.members.remove(&node)));
-                return Ok(Committed { index: 1, reply: Reply::Done });
+                return Reply::Done;
             }
             _ => unreachable!("only drains and removes"),
         };
         let known = self.state.borrow().members.contains_key(&node);
         if !known {
-            return Ok(Committed { index: 1, reply: Reply::Refused(Refusal::NoNode) });
+            return Reply::Refused(Refusal::NoNode);
         }
         self.state.send_modify(|state| state.members.get_mut(&node).unwrap().draining = draining);
         for group in self.groups.iter().filter(|_| draining) {
@@ -101,28 +97,21 @@ impl Replicator<Command, Reply> for FakeControl {
                 group.transfer(None, HubClock::paused().instant()).await.unwrap();
             }
         }
-        Ok(Committed { index: 1, reply: Reply::Done })
+        Reply::Done
     }
+}
 
-    async fn propose_in_term(
-        &self,
-        _term: u64,
-        _proposals: Vec<Submitted<Command>>,
-        _deadline: Instant,
-    ) -> Result<Vec<Committed<Reply>>, ProposeError> {
-        Err(ProposeError::Stopped)
-    }
+#[async_trait]
+impl FakeLog for MemberLog {
+    type Command = Command;
+    type Reply = Reply;
 
-    async fn read_barrier(&self, _deadline: Instant) -> Result<u64, ReadError> {
-        Ok(1)
-    }
-
-    fn leadership(&self) -> Leadership {
-        Leadership { term: 1, leader: Some(NodeId(1)), ready: true }
-    }
-
-    async fn leadership_changed(&self, _seen: Leadership) -> Leadership {
-        std::future::pending().await
+    async fn write(&self, _: u64, proposals: Vec<Submitted<Command>>) -> Written<Reply> {
+        let mut replies = Vec::new();
+        for proposal in proposals {
+            replies.push(Committed { index: 1, reply: self.apply(proposal.command).await });
+        }
+        Ok(replies)
     }
 }
 
@@ -216,7 +205,9 @@ async fn fixture_over(
     let clock = Arc::new(HubClock::paused());
     clock.mark_settled();
     let groups = vec![control.clone(), messages.clone()];
-    let proposals: Arc<dyn Replicator<Command, Reply>> = Arc::new(FakeControl { state, groups });
+    let leadership = watch::Sender::new(Leadership { term: 1, leader: Some(NodeId(1)), ready: true });
+    let proposals: Arc<dyn Replicator<Command, Reply>> =
+        Arc::new(FakeReplicator::over(MemberLog { state, groups }, leadership));
     let as_port: Arc<dyn Clock> = clock.clone();
     let tasks = Tasks::new(as_port.clone(), &Registry::new()).unwrap();
     let followed =

@@ -89,51 +89,22 @@ pub fn watch_group<C: Command, R: Reply>(
 
 #[cfg(test)]
 mod tests {
-    use async_trait::async_trait;
-    use hub_core::port::{Committed, ProposeError, ReadError, Submitted};
+    use std::sync::atomic::Ordering;
+
+    use hub_core::id::NodeId;
 
     use super::*;
     use crate::clock::HubClock;
-
-    type Command = hub_core::control::Command;
-    type Reply = hub_core::control::Reply;
-
-    /// A group whose leadership cannot be followed.
-    struct BrokenGroup;
-
-    #[async_trait]
-    impl Replicator<Command, Reply> for BrokenGroup {
-        async fn propose(&self, _: Submitted<Command>, _: Instant) -> Result<Committed<Reply>, ProposeError> {
-            Err(ProposeError::Stopped)
-        }
-
-        async fn propose_in_term(
-            &self,
-            _: u64,
-            _: Vec<Submitted<Command>>,
-            _: Instant,
-        ) -> Result<Vec<Committed<Reply>>, ProposeError> {
-            Err(ProposeError::Stopped)
-        }
-
-        async fn read_barrier(&self, _: Instant) -> Result<u64, ReadError> {
-            Ok(1)
-        }
-
-        fn leadership(&self) -> Leadership {
-            Leadership::default()
-        }
-
-        async fn leadership_changed(&self, _: Leadership) -> Leadership {
-            panic!("on purpose")
-        }
-    }
+    use crate::worker::fake_control::control_group;
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_cannot_follow_the_leadership_stops() {
-        let clock: Arc<dyn Clock> = Arc::new(HubClock::paused());
+        let clock = Arc::new(HubClock::paused());
+        let group = control_group(NodeId(1), &clock);
+        group.leadership_panics.store(true, Ordering::SeqCst);
+        let clock: Arc<dyn Clock> = clock;
         let tasks = Tasks::new(Arc::clone(&clock), &prometheus::Registry::new()).unwrap();
-        let group: Arc<dyn Replicator<Command, Reply>> = Arc::new(BrokenGroup);
+        let group: Arc<dyn Replicator<_, _>> = group;
         let _followed = watch_group(Group::Control, &group, &clock, &tasks);
         let failure = tokio::time::timeout(Duration::from_secs(30), tasks.failed()).await.unwrap();
         assert_eq!(failure.task, "control_leadership");

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::driver::Ports;
 use super::embedded_store::EmbeddedStore;
-use super::fake_control::{FakeControl, FakeCopy};
+use super::fake_control::{FakeControl, FakeCopy, control_group};
 use crate::lifecycle::{ShutdownTokens, Worker};
 
 pub(super) const DAY: Duration = Duration::from_secs(86_400);
@@ -57,7 +57,7 @@ pub(super) struct DriverHarness {
 impl DriverHarness {
     pub(super) async fn new(backlog: BacklogLimits) -> Self {
         let embedded = EmbeddedStore::open(backlog).await;
-        let control = FakeControl::new(NodeId(1), &embedded.clock);
+        let control = control_group(NodeId(1), &embedded.clock);
         let copy = FakeCopy::new();
         let ports = Ports {
             stats: Recorder::new(embedded.clock.clone()),

@@ -2,21 +2,18 @@
 //! test sets.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::control::{Command, Formats, Machine, Registration, Reply, State};
 use hub_core::delivery::RetryPolicy;
 use hub_core::id::{NodeId, RequestId};
-use hub_core::port::{
-    Clock, Committed, CopyBarrier, Entry, Leadership, MemoryMachine, ProposeError, ReadError, Replicator,
-    Submitted,
-};
+use hub_core::port::{Clock, Committed, CopyBarrier, Entry, Leadership, MemoryMachine, ReadError, Submitted};
 use hub_core::registry::{DeliverySettings, HealthCheck};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
+
+use crate::replicator::{FakeLog, FakeReplicator, Written};
 
 /// A copy of the control state that has everything, until a test holds it back.
 pub(crate) struct FakeCopy {
@@ -44,34 +41,29 @@ impl CopyBarrier for FakeCopy {
     }
 }
 
-/// The group.
-pub(crate) struct FakeControl {
-    machine: Mutex<(u64, Machine)>,
-    pub(crate) state: watch::Sender<State>,
-    pub(crate) leadership: watch::Sender<Leadership>,
-    clock: Arc<dyn Clock>,
-    /// Commands that were proposed.
-    pub(crate) proposals: AtomicU32,
-    /// The next proposal fails.
-    pub(crate) fails: AtomicBool,
+pub(crate) type FakeControl = FakeReplicator<ControlLog>;
+
+/// A group without services, and with the formats of a new cluster; `leader` leads.
+pub(crate) fn control_group(leader: NodeId, clock: &Arc<impl Clock>) -> Arc<FakeControl> {
+    let leadership = watch::Sender::new(Leadership { term: 1, leader: Some(leader), ready: true });
+    let log = ControlLog {
+        machine: Mutex::default(),
+        state: watch::Sender::new(State::default()),
+        leadership: leadership.subscribe(),
+        clock: clock.clone(),
+    };
+    log.apply(Command::FinishUpgrade(Formats::NEWEST));
+    Arc::new(FakeReplicator::over(log, leadership))
 }
 
-impl FakeControl {
-    /// Without services, and with the formats of a new cluster; `leader` leads.
-    pub(crate) fn new(leader: NodeId, clock: &Arc<impl Clock>) -> Arc<Self> {
-        let leading = Leadership { term: 1, leader: Some(leader), ready: true };
-        let control = Arc::new(Self {
-            machine: Mutex::default(),
-            state: watch::Sender::new(State::default()),
-            leadership: watch::Sender::new(leading),
-            clock: clock.clone(),
-            proposals: AtomicU32::new(0),
-            fails: AtomicBool::new(false),
-        });
-        control.apply(Command::FinishUpgrade(Formats::NEWEST));
-        control
-    }
+pub(crate) struct ControlLog {
+    machine: Mutex<(u64, Machine)>,
+    pub(crate) state: watch::Sender<State>,
+    leadership: watch::Receiver<Leadership>,
+    clock: Arc<dyn Clock>,
+}
 
+impl ControlLog {
     /// Applies a command in an entry of the current term.
     pub(crate) fn apply(&self, command: Command) -> Committed<Reply> {
         let mut held = self.machine.lock();
@@ -125,46 +117,15 @@ pub(crate) fn registration(name: &str, (id, url): (&str, &str)) -> Registration 
 }
 
 #[async_trait]
-impl Replicator<Command, Reply> for FakeControl {
-    async fn propose(
-        &self,
-        proposal: Submitted<Command>,
-        _: Instant,
-    ) -> Result<Committed<Reply>, ProposeError> {
-        self.proposals.fetch_add(1, Ordering::SeqCst);
-        if self.fails.swap(false, Ordering::SeqCst) {
-            return Err(ProposeError::NoLeader);
-        }
-        Ok(self.apply(proposal.command))
+impl FakeLog for ControlLog {
+    type Command = Command;
+    type Reply = Reply;
+
+    async fn write(&self, _: u64, proposals: Vec<Submitted<Command>>) -> Written<Reply> {
+        Ok(proposals.into_iter().map(|proposal| self.apply(proposal.command)).collect())
     }
 
-    async fn propose_in_term(
-        &self,
-        term: u64,
-        proposals: Vec<Submitted<Command>>,
-        deadline: Instant,
-    ) -> Result<Vec<Committed<Reply>>, ProposeError> {
-        if self.leadership.borrow().term != term {
-            return Err(ProposeError::LeadershipMoved);
-        }
-        let mut results = Vec::new();
-        for proposal in proposals {
-            results.push(self.propose(proposal, deadline).await?);
-        }
-        Ok(results)
-    }
-
-    async fn read_barrier(&self, _: Instant) -> Result<u64, ReadError> {
+    async fn catch_up(&self) -> Result<u64, ReadError> {
         Ok(self.state.borrow().revision)
-    }
-
-    fn leadership(&self) -> Leadership {
-        *self.leadership.borrow()
-    }
-
-    async fn leadership_changed(&self, seen: Leadership) -> Leadership {
-        let mut changes = self.leadership.subscribe();
-        let changed = changes.wait_for(|now| *now != seen).await;
-        *changed.unwrap()
     }
 }

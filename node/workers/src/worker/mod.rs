@@ -15,7 +15,7 @@ mod driver_harness;
 mod embedded_store;
 mod failure_log;
 #[cfg(test)]
-mod fake_control;
+pub(crate) mod fake_control;
 #[cfg(test)]
 mod fake_network;
 #[cfg(test)]

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::clock::HubClock;
-use crate::worker::fake_control::FakeControl;
+use crate::worker::fake_control::control_group;
 
 /// Keeps the written records, after a set number of refusals.
 struct FakeAuditLog {
@@ -139,7 +139,7 @@ fn an_empty_state_yields_no_audit_records() {
 
 #[test]
 fn a_job_is_recorded_once_with_its_filter_and_its_counts() {
-    let control = FakeControl::new(NodeId(1), &Arc::new(HubClock::default()));
+    let control = control_group(NodeId(1), &Arc::new(HubClock::default()));
     let selector = Selector { correlation_id: Some("customer-42".into()), ..Selector::default() };
     let spec = JobSpec {
         action: Action::Erase,

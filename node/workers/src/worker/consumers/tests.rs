@@ -1,14 +1,13 @@
 //! Consumers, over the embedded store.
 
 use std::future::{pending, ready};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use hub_core::control::{RestoreHold, State};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::Status;
-use hub_core::port::{AcceptMode, BacklogLimits, Consistency, MessageStore, StoreListener};
+use hub_core::port::{AcceptMode, BacklogLimits, Consistency, MessageStore, ProposeError, StoreListener};
 use hub_core::registry::HealthCheck;
 use hub_core::stats::{Query, Range, Recorder};
 use hub_storage::sqlite::Command;
@@ -19,10 +18,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::control_port::LeaderView;
+use crate::replicator::Fault;
 use crate::worker::delivery::tests::service;
 use crate::worker::driver_harness::eventually;
-use crate::worker::embedded_store::{EmbeddedStore, Fault};
-use crate::worker::fake_control::FakeControl;
+use crate::worker::embedded_store::EmbeddedStore;
+use crate::worker::fake_control::{FakeControl, control_group};
 use crate::worker::rescheduler::{self, RetryRescheduler};
 
 const LEASE: Duration = Duration::from_secs(30);
@@ -50,7 +50,7 @@ impl Harness {
     async fn new() -> Self {
         let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
         let registry = watch::Sender::new(State::default());
-        let control = FakeControl::new(NodeId(1), &embedded.clock);
+        let control = control_group(NodeId(1), &embedded.clock);
         let metrics = prometheus::Registry::new();
         let ports = Ports {
             stats: Recorder::new(embedded.clock.clone()),
@@ -211,9 +211,9 @@ async fn an_idle_consumer_writes_nothing() {
     let harness = Harness::new().await;
     let id = harness.send().await;
     assert_eq!(harness.receive().await, Some((id, 1)));
-    let written = harness.embedded.log.written.load(Ordering::SeqCst);
+    let written = harness.embedded.log.call_count();
     assert_eq!(harness.receive().await, None);
-    assert_eq!(harness.embedded.log.written.load(Ordering::SeqCst), written);
+    assert_eq!(harness.embedded.log.call_count(), written);
 }
 
 #[tokio::test]
@@ -344,7 +344,7 @@ async fn a_recovery_makes_nacked_messages_due_without_using_a_retry_unless_they_
     harness.ack_new_message().await;
     assert_eq!(harness.receive().await, None);
 
-    harness.control.fails.store(true, Ordering::SeqCst);
+    harness.control.plan([Fault::Refused(ProposeError::NoLeader)]);
     let _workers = harness.start_workers();
 
     while !nacked.is_empty() {
@@ -352,7 +352,7 @@ async fn a_recovery_makes_nacked_messages_due_without_using_a_retry_unless_they_
         assert!(nacked.remove(&id));
         assert_eq!(harness.embedded.record(id).await.retry_count, 0);
     }
-    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 2, "the report that failed was repeated");
+    assert_eq!(harness.control.call_count(), 2, "the report that failed was repeated");
     assert_eq!(harness.receive().await, None);
     assert_eq!(harness.embedded.record(delayed).await.retry_count, 1);
 }

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use futures::FutureExt;
-use hub_core::control::{Command, Machine};
+use hub_core::control::{Command, Formats, Machine, State};
 use hub_core::id::NodeId;
 use hub_core::port::{ControlCopyStore, CopyHeader, CopyUpdate, CopyVersion, EncryptedRecord, StoreError};
 use hub_core::registry::HealthCheck;
@@ -17,7 +17,7 @@ use super::*;
 use crate::clock::HubClock;
 use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::driver_harness::eventually;
-use crate::worker::fake_control::FakeControl;
+use crate::worker::fake_control::{FakeControl, control_group};
 
 const KEY: &[u8] = b"the secret key";
 
@@ -89,7 +89,7 @@ struct Node {
 }
 
 fn cluster(id: u128) -> Arc<FakeControl> {
-    let control = FakeControl::new(NodeId(1), &Arc::new(HubClock::default()));
+    let control = control_group(NodeId(1), &Arc::new(HubClock::default()));
     control.apply(Command::InitCluster { cluster: id });
     control
 }

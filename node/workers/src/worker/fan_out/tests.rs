@@ -1,16 +1,12 @@
 //! The fan-out, over the embedded store.
 
-use std::time::Instant;
-
 use hub_core::access::AccessRule;
 use hub_core::control::{Formats, State};
 use hub_core::id::{MessageId, SagaId};
 use hub_core::job::JobId;
 use hub_core::message::{Extras, Filter, NewMessage, Priority, Record, SagaExtras, Status};
 use hub_core::origin::{SagaOrigin, SagaPhase};
-use hub_core::port::{
-    BacklogLimits, CancelOutcome, Committed, Leadership, ProposeError, ReadError, Submitted,
-};
+use hub_core::port::{BacklogLimits, CancelOutcome, Leadership, ProposeError, ReadError, Submitted};
 use hub_core::registry::{DeliveryMode, KeyOrdering, Service};
 use hub_core::stats::Recorder;
 use hub_core::topic::{Backfill, BackfillPhase, Subscription, copies_of};
@@ -19,8 +15,9 @@ use tokio::sync::watch;
 
 use super::batch::{LEASE, RETRY_DELAY};
 use super::*;
+use crate::replicator::{FakeLog, FakeReplicator, Fault, Written};
 use crate::worker::delivery::tests::service;
-use crate::worker::embedded_store::{EmbeddedStore, Fault};
+use crate::worker::embedded_store::EmbeddedStore;
 
 const TOPIC: &str = "orders";
 const DAY: Duration = Duration::from_secs(86_400);
@@ -33,37 +30,23 @@ struct LaggingControl {
 }
 
 #[async_trait]
-impl Replicator<Command, Reply> for LaggingControl {
-    async fn propose(&self, _: Submitted<Command>, _: Instant) -> Result<Committed<Reply>, ProposeError> {
+impl FakeLog for LaggingControl {
+    type Command = Command;
+    type Reply = Reply;
+
+    async fn write(&self, _: u64, _: Vec<Submitted<Command>>) -> Written<Reply> {
         Err(ProposeError::Unsupported)
     }
 
-    async fn propose_in_term(
-        &self,
-        _: u64,
-        _: Vec<Submitted<Command>>,
-        _: Instant,
-    ) -> Result<Vec<Committed<Reply>>, ProposeError> {
-        Err(ProposeError::Unsupported)
-    }
-
-    async fn read_barrier(&self, _: Instant) -> Result<u64, ReadError> {
+    async fn catch_up(&self) -> Result<u64, ReadError> {
         self.local.send_replace(self.leader.lock().clone().ok_or(ReadError::NoLeader)?);
         Ok(0)
-    }
-
-    fn leadership(&self) -> Leadership {
-        Leadership { term: 1, leader: Some(NodeId(2)), ready: false }
-    }
-
-    async fn leadership_changed(&self, _: Leadership) -> Leadership {
-        std::future::pending().await
     }
 }
 
 struct Harness {
     embedded: EmbeddedStore,
-    control: Arc<LaggingControl>,
+    control: Arc<FakeReplicator<LaggingControl>>,
     fan_out: FanOut,
     metrics: prometheus::Registry,
 }
@@ -79,10 +62,10 @@ impl Harness {
         let embedded = EmbeddedStore::open(backlog).await;
         let mut state = State::default();
         state.services.insert(topic().name, Arc::new(topic()));
-        let control = Arc::new(LaggingControl {
-            leader: Mutex::new(Some(state.clone())),
-            local: watch::Sender::new(state),
-        });
+        let log =
+            LaggingControl { leader: Mutex::new(Some(state.clone())), local: watch::Sender::new(state) };
+        let leadership = Leadership { term: 1, leader: Some(NodeId(2)), ready: false };
+        let control = Arc::new(FakeReplicator::over(log, watch::Sender::new(leadership)));
         let metrics = prometheus::Registry::new();
         let ports = Ports {
             stats: Recorder::new(embedded.clock.clone()),
@@ -346,10 +329,9 @@ async fn a_publication_whose_copies_could_not_be_stored_is_tried_again_and_may_h
     let harness = Harness::new(BacklogLimits::NONE).await;
     harness.subscribe("a");
     let [kept, cancelled] = [harness.publish().await, harness.publish().await];
-    harness
-        .embedded
-        .log
-        .set_faults(|command| matches!(command, sqlite::Command::Insert(_)).then_some(Fault::Refused));
+    harness.embedded.log.set_faults(|command| {
+        matches!(command, sqlite::Command::Insert(_)).then_some(Fault::Refused(ProposeError::Overloaded))
+    });
     assert!(!harness.run_batch().await);
     let outcome = harness.embedded.store.cancel(cancelled, harness.embedded.deadline()).await.unwrap();
     assert_eq!(outcome, CancelOutcome::Cancelled { may_have_arrived: true });
@@ -517,7 +499,7 @@ async fn a_copy_that_is_held_after_the_end_of_a_backfill_is_released_before_the_
             let sqlite::Command::Insert(insert) = command else { return None };
             insert.items[0].message.hold.as_ref()?;
             set_backfill_phase(control.leader.lock().as_mut().unwrap(), BackfillPhase::Done);
-            fault
+            fault.clone()
         });
 
         for _ in 0..3 {

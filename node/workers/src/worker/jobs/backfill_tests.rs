@@ -7,7 +7,7 @@ use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::job::{Job, JobCounts, JobId};
 use hub_core::message::{HoldKind, NewMessage};
-use hub_core::port::{ConsumerQueue, Erasure, Take};
+use hub_core::port::{ConsumerQueue, Erasure, ProposeError, Take};
 use hub_core::registry::DeliveryMode;
 use hub_core::time::Timestamp;
 use hub_core::topic::{BackfillRequest, Publication, Subscription};
@@ -17,8 +17,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::ids::Ids;
-use crate::worker::embedded_store::{EmbeddedStore, Fault};
-use crate::worker::fake_control::FakeControl;
+use crate::replicator::Fault;
+use crate::worker::embedded_store::EmbeddedStore;
+use crate::worker::fake_control::{FakeControl, control_group};
 use crate::worker::fan_out::{self, DueTopics};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,7 +41,7 @@ struct Hub {
 /// `backlog` limits only the jobs.
 async fn with_hub(backlog: BacklogLimits, test: impl AsyncFnOnce(&Hub)) {
     let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
-    let control = FakeControl::new(NodeId(1), &embedded.clock);
+    let control = control_group(NodeId(1), &embedded.clock);
     for (service, mode) in
         [(TOPIC, DeliveryMode::Topic), ("old", DeliveryMode::Pull), ("new", DeliveryMode::Pull)]
     {
@@ -230,7 +231,8 @@ async fn an_existing_subscriber_gets_only_what_it_lacks_and_only_once() {
         let counter = Arc::clone(&records);
         hub.embedded.log.set_faults(move |command| {
             let is_record = matches!(command, sqlite::Command::RecordCopy { .. });
-            (is_record && counter.fetch_add(1, Ordering::SeqCst) == 0).then_some(Fault::Refused)
+            (is_record && counter.fetch_add(1, Ordering::SeqCst) == 0)
+                .then_some(Fault::Refused(ProposeError::Overloaded))
         });
         hub.subscribe_since("new", start);
         assert_eq!((hub.job_ends(1).await.done, records.load(Ordering::SeqCst)), (2, 3));

@@ -8,7 +8,7 @@ use hub_core::id::{MessageId, NodeId};
 use hub_core::job::{Action, JobId, Selector};
 use hub_core::message::{Message, NewMessage};
 use hub_core::origin::ScheduleOrigin;
-use hub_core::port::{ConsumerQueue, Take};
+use hub_core::port::{ConsumerQueue, ProposeError, Take};
 use hub_core::topic::copy_id;
 use hub_storage::memory::LocalCache;
 use hub_storage::sqlite;
@@ -16,8 +16,9 @@ use hub_storage::sqlite;
 use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
-use crate::worker::embedded_store::{EmbeddedStore, Fault};
-use crate::worker::fake_control::FakeControl;
+use crate::replicator::Fault;
+use crate::worker::embedded_store::EmbeddedStore;
+use crate::worker::fake_control::control_group;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REJECTED: SettleOutcome = SettleOutcome::Dead(DeadReason::Rejected);
@@ -48,7 +49,7 @@ fn numbers(messages: &[Message]) -> Vec<u32> {
 
 /// Runs a job until it ends or waits for room, and returns how many messages it has done.
 async fn run_job(embedded: &EmbeddedStore, action: Action, ids: &[MessageId], backlog: BacklogLimits) -> u64 {
-    let control = FakeControl::new(NodeId(1), &Arc::new(HubClock::default()));
+    let control = control_group(NodeId(1), &Arc::new(HubClock::default()));
     let selector =
         Selector { target: Some("ledger".parse().unwrap()), ids: ids.into(), ..Selector::default() };
     let spec = JobSpec {
@@ -102,7 +103,7 @@ async fn a_replay_keeps_the_order_of_publications_across_pages_and_failures() {
     let counter = Arc::clone(&replays);
     embedded.log.set_faults(move |command| {
         (matches!(command, sqlite::Command::Replay(_)) && counter.fetch_add(1, Ordering::SeqCst) == 2)
-            .then_some(Fault::Refused)
+            .then_some(Fault::Refused(ProposeError::Overloaded))
     });
     let done = run_job(&embedded, Action::Replay, &[], BacklogLimits::NONE).await;
 

@@ -21,7 +21,7 @@ use super::{JobScheduler, Ports};
 use crate::clock::HubClock;
 use crate::control_port::LeaderView;
 use crate::ids::Ids;
-use crate::worker::fake_control::FakeControl;
+use crate::worker::fake_control::{FakeControl, control_group};
 use crate::worker::fake_store::{FakeStore, stock};
 
 const DEAD_LETTERS: u32 = 12;
@@ -76,7 +76,7 @@ impl Harness {
 
     fn of(action: Action, fatal: u32) -> Self {
         let clock = Arc::new(HubClock::paused());
-        let control = FakeControl::new(NodeId(1), &clock);
+        let control = control_group(NodeId(1), &clock);
         let order = JobSpec {
             action,
             selector: Selector { sender: Some("shop".parse().unwrap()), ..Selector::default() },

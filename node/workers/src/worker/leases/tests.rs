@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::control::{Command, HealthChange, RestoreHold, State};
 use hub_core::id::{InstanceId, NodeId, ServiceName};
-use hub_core::port::{Clock, HealthPeers, HeartbeatError, Heartbeats, Leadership};
+use hub_core::port::{Clock, HealthPeers, HeartbeatError, Heartbeats, Leadership, ProposeError};
 use hub_core::registry::{CheckKind, Health, HealthCheck, Service};
 use hub_core::time::Timestamp;
 use tokio::task::JoinSet;
@@ -18,8 +18,9 @@ use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::{ShutdownTokens, Worker};
+use crate::replicator::Fault;
 use crate::worker::delivery::tests::service;
-use crate::worker::fake_control::FakeControl;
+use crate::worker::fake_control::{FakeControl, control_group};
 use crate::worker::services_changed;
 
 const ME: NodeId = NodeId(1);
@@ -294,7 +295,7 @@ impl Harness {
     /// The same, with a manager that does not run.
     fn prepare(check: HealthCheck) -> (Self, LeaseManager) {
         let clock = Arc::new(HubClock::paused());
-        let control = FakeControl::new(ME, &clock);
+        let control = control_group(ME, &clock);
         control.register("combat", "http://10.0.0.1", check);
         let neighbour = Arc::new(Neighbour::default());
         let ports = Ports {
@@ -329,7 +330,7 @@ impl Harness {
 #[tokio::test(start_paused = true)]
 async fn an_expired_lease_makes_an_instance_critical_until_a_heartbeat_arrives() {
     let harness = Harness::start(ttl(1, None));
-    harness.control.fails.store(true, Ordering::SeqCst);
+    harness.control.plan([Fault::Refused(ProposeError::NoLeader)]);
     harness.until(|state| Harness::instance_is(state, Health::Critical)).await;
     let beats = async {
         loop {
@@ -378,7 +379,7 @@ async fn an_instance_that_stays_critical_is_removed_and_must_register_again() {
         () = harness.until(|state| state.services.values().all(|service| service.instances.len() == 1)) => {}
     }
     assert_eq!(harness.heartbeat("i0").await, Err(HeartbeatError::Unknown));
-    assert!(harness.control.proposals.load(Ordering::SeqCst) >= 2, "critical first, then gone");
+    assert!(harness.control.call_count() >= 2, "critical first, then gone");
 }
 
 #[tokio::test(start_paused = true)]
@@ -396,7 +397,7 @@ async fn heartbeats_follow_the_leader() {
     assert!(tokio::time::timeout(Duration::from_millis(50), &mut heard).await.is_err());
     harness.control.leadership.send_replace(Leadership { term: 3, leader: Some(ME), ready: true });
     heard.await.unwrap();
-    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 0);
+    assert_eq!(harness.control.call_count(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -419,7 +420,7 @@ async fn in_a_restored_cluster_the_time_of_instances_begins_when_it_is_resumed()
     let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });
     harness.control.state.send_modify(|state| state.restore_hold = restore_hold);
     tokio::time::sleep(Duration::from_millis(2_500)).await;
-    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 0, "nobody is called critical");
+    assert_eq!(harness.control.call_count(), 0, "nobody is called critical");
     harness.control.state.send_modify(|state| state.restore_hold = None);
     harness.until(|state| Harness::instance_is(state, Health::Critical)).await;
 }

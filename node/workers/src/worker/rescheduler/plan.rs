@@ -196,7 +196,7 @@ mod tests {
 
     use super::*;
     use crate::clock::HubClock;
-    use crate::worker::fake_control::FakeControl;
+    use crate::worker::fake_control::{FakeControl, control_group};
 
     fn after(start: Timestamp, seconds: u64) -> Timestamp {
         start.plus(Duration::from_secs(seconds))
@@ -211,7 +211,7 @@ mod tests {
     impl Harness {
         fn new() -> Self {
             let clock = Arc::new(HubClock::default());
-            let control = FakeControl::new(hub_core::id::NodeId(1), &clock);
+            let control = control_group(hub_core::id::NodeId(1), &clock);
             let start = hub_core::port::Clock::now(&*clock);
             Self { control, plan: Plan::since(start.minus(Duration::from_secs(60))), start }
         }

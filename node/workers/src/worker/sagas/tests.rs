@@ -1,18 +1,16 @@
 //! The driver against the real store. The test is the participant, and pulls its messages.
 
-use std::sync::atomic::Ordering;
-
 use hub_core::control::TransactionCommand;
 use hub_core::delivery::{Ack, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, SagaId, StepName};
 use hub_core::message::{self, Fingerprint, Template};
-use hub_core::port::{BacklogLimits, Claimed, Consistency, ConsumerQueue, MessageStore, Take};
+use hub_core::port::{BacklogLimits, Claimed, Consistency, ConsumerQueue, MessageStore, ProposeError, Take};
 use hub_core::saga::{Cause, Definition, Limits, Outcome, Saga, Status, Step};
 use hub_storage::sqlite;
 
 use super::*;
+use crate::replicator::Fault;
 use crate::worker::driver_harness::{DAY, DriverHarness, eventually};
-use crate::worker::embedded_store::Fault;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_secs(100);
@@ -287,10 +285,10 @@ async fn a_saga_is_forgotten_only_once_the_archive_has_it() {
 
     // The next leader writes the rows, but fails before the saga is forgotten.
     embedded.log.set_faults(|_| None);
-    control.fails.store(true, Ordering::SeqCst);
+    control.plan([Fault::Refused(ProposeError::NoLeader)]);
     fixture.harness.elect();
     eventually(async || fixture.harness.state().sagas.ended().is_empty().then_some(())).await;
-    assert!(!control.fails.load(Ordering::SeqCst));
+    assert!(control.is_plan_done());
     assert_eq!(
         fixture.store().archived_saga_by_key("shop", "key", fixture.deadline()).await.unwrap().as_ref(),
         Some(&*ended)

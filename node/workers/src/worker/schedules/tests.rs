@@ -10,8 +10,8 @@ use hub_storage::memory::LocalCache;
 use hub_storage::sqlite;
 
 use super::*;
+use crate::replicator::Fault;
 use crate::worker::driver_harness::{DriverHarness, eventually};
-use crate::worker::embedded_store::Fault;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 

@@ -41,7 +41,7 @@ use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::{ShutdownTokens, Worker};
-use crate::worker::fake_control::FakeControl;
+use crate::worker::fake_control::{FakeControl, control_group};
 use crate::worker::{breaker, fake_network};
 
 /// The node's clock, which a test can set ahead.
@@ -110,7 +110,7 @@ impl Harness {
         let ids = Arc::new(Ids::new());
         // Targets may fail often in these tests without opening a breaker.
         let patient = Config { failure_threshold: 1_000, min_calls: 10_000, ..Config::default() };
-        let control = FakeControl::new(NODE, &Arc::new(HubClock::paused()));
+        let control = control_group(NODE, &Arc::new(HubClock::paused()));
         let registry = control.state.clone();
         registry.send_replace(State { breaker_defaults: patient, ..State::default() });
         let queue = FakeQueue::new(clock.clone());

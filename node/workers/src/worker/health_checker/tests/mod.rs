@@ -3,7 +3,7 @@
 mod schedule;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -13,8 +13,8 @@ use hub_core::control::{Command, HealthChange, Refusal, Reply, RestoreHold, Stat
 use hub_core::id::{InstanceId, MessageId, NodeId, RequestId, ServiceName};
 use hub_core::port::{
     ClusterControl, ClusterError, ClusterStatus, Committed, Group, GroupStatus, HealthPeers, HealthReports,
-    HeartbeatError, IdSource, Leadership, NodeStatus, ProposeError, QuorumCheck, ReadError, Readiness,
-    Replicator, Role, Submitted,
+    HeartbeatError, IdSource, Leadership, NodeStatus, ProposeError, QuorumCheck, ReadError, Readiness, Role,
+    Submitted,
 };
 use hub_core::registry::{CheckKind, Health, HealthCheck};
 use hub_core::time::Timestamp;
@@ -29,63 +29,35 @@ use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::{ShutdownTokens, Worker};
+use crate::replicator::{FakeLog, FakeReplicator, Fault, Written};
 use crate::worker::delivery::tests::service;
 use crate::worker::fake_network::Listener;
 use crate::worker::leases;
 
 const ME: NodeId = NodeId(1);
+const LED_BY_ME: Leadership = Leadership { term: 0, leader: Some(ME), ready: false };
 
-/// Applies changes of health to the state that readers watch; the first proposals fail, or are refused.
-struct Control {
+/// Applies changes of health to the state that readers watch.
+struct HealthLog {
     state: watch::Sender<State>,
-    fail: AtomicU32,
+    /// How many of the next proposals the state machine refuses.
     refuse: AtomicU32,
-    proposals: AtomicU32,
-    leaderless: AtomicBool,
 }
 
 #[async_trait]
-impl Replicator<Command, Reply> for Control {
-    async fn propose(
-        &self,
-        proposal: Submitted<Command>,
-        _deadline: Instant,
-    ) -> Result<Committed<Reply>, ProposeError> {
-        self.proposals.fetch_add(1, Ordering::SeqCst);
-        let take = |left: &AtomicU32| {
-            left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok()
+impl FakeLog for HealthLog {
+    type Command = Command;
+    type Reply = Reply;
+
+    async fn write(&self, _: u64, proposals: Vec<Submitted<Command>>) -> Written<Reply> {
+        if self.refuse.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
+            return Ok(vec![Committed { index: 1, reply: Reply::Refused(Refusal::RequestTableFull) }]);
+        }
+        let [Submitted { command: Command::SetHealth(changes), .. }] = &proposals[..] else {
+            panic!("only health is proposed")
         };
-        if take(&self.fail) {
-            return Err(ProposeError::NoLeader);
-        }
-        if take(&self.refuse) {
-            return Ok(Committed { index: 1, reply: Reply::Refused(Refusal::RequestTableFull) });
-        }
-        let Command::SetHealth(changes) = proposal.command else { panic!("only health is proposed") };
         self.state.send_modify(|state| changes.iter().for_each(|change| set(state, change)));
-        Ok(Committed { index: 1, reply: Reply::Changed(1) })
-    }
-
-    async fn propose_in_term(
-        &self,
-        _term: u64,
-        _proposals: Vec<Submitted<Command>>,
-        _deadline: Instant,
-    ) -> Result<Vec<Committed<Reply>>, ProposeError> {
-        Err(ProposeError::LeadershipMoved)
-    }
-
-    async fn read_barrier(&self, _deadline: Instant) -> Result<u64, ReadError> {
-        Err(ReadError::NoLeader)
-    }
-
-    fn leadership(&self) -> Leadership {
-        let leader = (!self.leaderless.load(Ordering::SeqCst)).then_some(ME);
-        Leadership { leader, ..Leadership::default() }
-    }
-
-    async fn leadership_changed(&self, _seen: Leadership) -> Leadership {
-        std::future::pending().await
+        Ok(vec![Committed { index: 1, reply: Reply::Changed(1) }])
     }
 }
 
@@ -227,7 +199,7 @@ impl IdSource for NoJitter {
 /// A checker of one instance whose response a test sets.
 struct Harness {
     response_status: Arc<AtomicU16>,
-    control: Arc<Control>,
+    control: Arc<FakeReplicator<HealthLog>>,
     view: watch::Receiver<State>,
     handle: Handle,
     others: Arc<FakeNeighbours>,
@@ -238,12 +210,12 @@ struct Harness {
 
 impl Harness {
     /// The first `fail` proposals fail, the next `refuse` are refused.
-    async fn start(check: HealthCheck, fail: u32, refuse: u32) -> Self {
+    async fn start(check: HealthCheck, fail: usize, refuse: u32) -> Self {
         Self::among(1, check, fail, refuse).await
     }
 
     /// The same in a cluster of `nodes`.
-    async fn among(nodes: u64, check: HealthCheck, fail: u32, refuse: u32) -> Self {
+    async fn among(nodes: u64, check: HealthCheck, fail: usize, refuse: u32) -> Self {
         let response = Arc::new(AtomicU16::new(500));
         let listener = Listener::bind();
         let url = listener.url();
@@ -260,13 +232,11 @@ impl Harness {
         let name = checked.name.clone();
         let mut state = State::default();
         state.services.insert(name.clone(), Arc::new(checked));
-        let control = Arc::new(Control {
-            state: watch::Sender::new(state),
-            fail: AtomicU32::new(fail),
-            refuse: AtomicU32::new(refuse),
-            proposals: AtomicU32::new(0),
-            leaderless: AtomicBool::new(false),
-        });
+        let log = HealthLog { state: watch::Sender::new(state), refuse: AtomicU32::new(refuse) };
+        let control = Arc::new(FakeReplicator::over(log, watch::Sender::new(LED_BY_ME)));
+        control.plan(vec![Fault::Refused(ProposeError::NoLeader); fail]);
+        // Checks must work without read barriers.
+        *control.read_fault.lock() = Some(ReadError::NoLeader);
         let others = Arc::new(FakeNeighbours::default());
         let metrics = prometheus::Registry::new();
         let leases = leases::Ports {
@@ -316,7 +286,7 @@ async fn a_change_that_failed_or_was_refused_is_told_again_without_another_check
     let rare = HealthCheck { interval_s: 3_600, unhealthy: 1, ..quick() };
     let mut harness = Harness::start(rare, 1, 1).await;
     wait_for_health(&mut harness.view, Health::Critical).await;
-    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 3);
+    assert_eq!(harness.control.call_count(), 3);
     harness.tokens.soft.cancel();
 }
 
@@ -324,7 +294,7 @@ async fn a_change_that_failed_or_was_refused_is_told_again_without_another_check
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_cut_off_takes_nobody_out() {
     let mut harness = Harness::start(quick(), 0, 0).await;
-    harness.control.leaderless.store(true, Ordering::SeqCst);
+    harness.control.lead(Leadership::default());
     let seen = async {
         loop {
             let reports = harness.handle.reports(&harness.name);
@@ -336,8 +306,8 @@ async fn a_node_that_is_cut_off_takes_nobody_out() {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), seen).await.expect("a check");
-    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 0);
-    harness.control.leaderless.store(false, Ordering::SeqCst);
+    assert_eq!(harness.control.call_count(), 0);
+    harness.control.lead(LED_BY_ME);
     wait_for_health(&mut harness.view, Health::Critical).await;
     harness.tokens.soft.cancel();
 }
@@ -375,11 +345,11 @@ async fn a_node_that_alone_sees_an_instance_fail_takes_nobody_out() {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), asked(2)).await.unwrap();
-    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 0);
+    assert_eq!(harness.control.call_count(), 0);
     // Nobody answers: nothing changes either.
     *harness.others.sees.lock() = None;
     tokio::time::timeout(Duration::from_secs(60), asked(6)).await.unwrap();
-    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 0);
+    assert_eq!(harness.control.call_count(), 0);
     *harness.others.sees.lock() = Some(Health::Critical);
     wait_for_health(&mut harness.view, Health::Critical).await;
     harness.tokens.soft.cancel();
@@ -412,7 +382,7 @@ async fn a_restored_cluster_checks_nobody_until_it_is_resumed() {
     harness.control.state.send_modify(|state| state.restore_hold = restore_hold);
     tokio::time::sleep(Duration::from_secs(3)).await;
     let checked = harness.handle.reports(&harness.name).into_values().any(|report| report.last.is_some());
-    assert!(!checked && harness.control.proposals.load(Ordering::SeqCst) == 0);
+    assert!(!checked && harness.control.call_count() == 0);
     harness.control.state.send_modify(|state| state.restore_hold = None);
     wait_for_health(&mut harness.view, Health::Critical).await;
     harness.tokens.soft.cancel();

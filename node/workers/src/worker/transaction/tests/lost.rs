@@ -3,6 +3,8 @@
 use hub_core::control::DriverStep;
 use hub_core::transaction::{RECOVERY_TERM_STEP, Vote};
 
+use hub_core::port::ReadError;
+
 use super::*;
 
 /// Begins a transaction of both participants, of which they hear nothing yet.
@@ -57,11 +59,12 @@ async fn participants_are_not_asked_before_a_majority_confirms_the_leader() {
     let permit = begin(&harness, None, 60);
     one.set_state(permit.id, "committed");
     two.set_state(permit.id, "prepared");
-    harness.majority.lose();
+    *harness.control.read_fault.lock() = Some(ReadError::NoLeader);
     resume(&harness);
-    harness.majority.wait_refused().await;
+    let refused = harness.control.read_refused.notified();
+    tokio::time::timeout(LONG_TIMEOUT, refused).await.expect("the leader asks its majority");
     assert!(one.calls().is_empty(), "another node may lead by now");
-    harness.majority.regain();
+    *harness.control.read_fault.lock() = None;
     let ended = harness.wait(permit, WaitUntil::Ended).await;
     assert_eq!((ended.status(), two.state(ended.id)), (Status::Committed, Some("committed")));
 }

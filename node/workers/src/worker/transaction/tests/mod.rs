@@ -3,7 +3,6 @@
 mod availability;
 mod check_backs;
 mod lost;
-mod majority;
 mod participant;
 mod senders;
 mod splits;
@@ -28,7 +27,6 @@ use hub_core::transaction::{
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use self::majority::Majority;
 use self::participant::{FakeParticipant, Fault};
 use self::store::Store;
 use super::caller::ParticipantCaller;
@@ -37,7 +35,7 @@ use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::{ShutdownTokens, Worker};
-use crate::worker::fake_control::{FakeControl, FakeCopy, registration};
+use crate::worker::fake_control::{FakeControl, FakeCopy, control_group, registration};
 use crate::worker::fake_network::Listener;
 use crate::worker::{breaker, fake_network};
 
@@ -47,7 +45,6 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 struct Harness {
     control: Arc<FakeControl>,
     copy: Arc<FakeCopy>,
-    majority: Arc<Majority>,
     store: Arc<Store>,
     notifier: LocalNotifier,
     clock: Arc<HubClock>,
@@ -62,11 +59,10 @@ impl Harness {
     /// Starts with these participants, each registered as a service under its name.
     fn start(banks: &[(&str, &FakeParticipant)]) -> Self {
         let clock = Arc::new(HubClock::paused());
-        let control = FakeControl::new(ME, &clock);
+        let control = control_group(ME, &clock);
         for (name, bank) in banks {
             control.register(name, &bank.url, HealthCheck::default());
         }
-        let majority = Majority::new(&control);
         let store = Arc::new(Store::default());
         let registry = control.state.subscribe();
         let breakers = breaker::tests::handle(registry.clone(), Arc::clone(&clock) as _);
@@ -74,7 +70,7 @@ impl Harness {
         let ports = Ports {
             node: ME,
             registry: registry.clone(),
-            control: Arc::clone(&majority) as _,
+            control: Arc::clone(&control) as _,
             store: Arc::clone(&store) as _,
             outbound: fake_network::client(),
             breakers: breakers.clone(),
@@ -94,7 +90,7 @@ impl Harness {
         tasks.spawn(coordinator.run(tokens.clone()));
         tasks.spawn(notifier.clone().run(tokens));
         let ids = Ids::new();
-        Self { control, copy, majority, store, notifier, clock, ids, breakers, ports, caller, _tasks: tasks }
+        Self { control, copy, store, notifier, clock, ids, breakers, ports, caller, _tasks: tasks }
     }
 
     fn apply(&self, command: TransactionCommand) -> Arc<Transaction> {
