@@ -1,6 +1,6 @@
 //! An embedded store without other nodes.
 
-#[allow(dead_code, unreachable_pub, reason = "each crate uses a part of it")]
+#[allow(clippy::allow_attributes, dead_code, unreachable_pub, reason = "each crate uses a part of it")]
 mod replicator;
 
 use std::sync::Arc;
