@@ -15,7 +15,7 @@ pub use lease::{Ack, ConsumerLease, LEASE_EXPIRED_ERROR, LEASE_GRACE_PERIOD, Lea
 pub(crate) use outcome::refuses_content;
 pub use outcome::{
     AttemptOutcome, AttemptResult, CertificateFault, DeadReason, Deferral, Evidence, Outcome, Recurrence,
-    TargetResponse, TransportError, UnknownReason, status_error_message,
+    TargetResponse, TransportError, status_error_message,
 };
 pub use retry::{RetryPolicy, retry_before_expiry};
 pub use retry_budget::RetryBudget;
