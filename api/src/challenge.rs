@@ -22,7 +22,7 @@ pub(crate) fn challenge(code: Code, detail: &str, scope: Option<Scope>) -> Optio
         code::SCOPE | code::FOREIGN_SERVICE | code::FOREIGN_TRANSACTION => {
             text.push_str(", error=\"insufficient_scope\"");
             if let Some(scope) = scope {
-                text.push_str(&format!(", scope=\"{}\"", scope.as_str()));
+                text.push_str(&format!(", scope=\"{}\"", scope.into_str()));
             }
         }
         _ => return None,

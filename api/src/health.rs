@@ -12,6 +12,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use hub_core::error::code;
 use hub_core::port::{CheckStatus, Readiness};
+use hub_types::cluster::CheckView;
 use prometheus::{Encoder, TextEncoder};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -70,7 +71,7 @@ async fn readyz(State(hub): State<Arc<Hub>>, mut params: Params) -> Result<Strin
         let detail = if verbose { lines.join("\n") } else { failing.join("; ") };
         return Err(Problem::new(code::NOT_READY, detail).retry_after(RETRY_AFTER));
     }
-    let word = readiness.status().as_str();
+    let word = readiness.status().into_str();
     Ok(if verbose { format!("{word}\n{}\n", lines.join("\n")) } else { word.to_owned() })
 }
 
@@ -81,7 +82,7 @@ fn check_lines(readiness: &Readiness) -> Vec<String> {
             CheckStatus::Degraded => '~',
             CheckStatus::Failing => '-',
         };
-        format!("[{mark}] {} {}: {}", check.name, check.status.as_str(), check.detail)
+        format!("[{mark}] {} {}: {}", check.name, check.status.into_str(), check.detail)
     };
     readiness.checks.iter().map(line).collect()
 }
@@ -115,17 +116,6 @@ pub struct Leaders {
     pub messages: Option<Option<u64>>,
 }
 
-/// One check.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = Check)]
-pub struct CheckView {
-    /// `ok`, `degraded` or `failing`.
-    #[schema(value_type = crate::enums::CheckStatus)]
-    pub status: &'static str,
-    /// Details of the result.
-    pub detail: String,
-}
-
 /// Show this node's health
 ///
 /// A summary for users. The status is always 200; load balancers use `/readyz`.
@@ -140,10 +130,10 @@ async fn health(State(hub): State<Arc<Hub>>) -> Json<HealthReport> {
     let readiness = hub.cluster.readiness();
     let cluster = hub.cluster.status();
     let show = |check: &hub_core::port::Check| {
-        (check.name, CheckView { status: check.status.as_str(), detail: check.detail.clone() })
+        (check.name, CheckView { status: check.status.into_str().to_owned(), detail: check.detail.clone() })
     };
     Json(HealthReport {
-        status: readiness.status().as_str(),
+        status: readiness.status().into_str(),
         node_id: cluster.node_id.0,
         version: hub.options.get().version.clone(),
         leaders: Leaders {

@@ -142,7 +142,7 @@ impl Metrics {
         };
 
         for mode in AccessMode::ALL {
-            metrics.denials.with_label_values(&[mode.as_str()]);
+            metrics.denials.with_label_values(&[mode.into_str()]);
         }
         for limit in ["caller", "target"] {
             metrics.rate_limited(limit, 0);
@@ -185,7 +185,7 @@ impl Metrics {
 
     /// Counts something that an access rule does not allow.
     pub fn denied(&self, mode: AccessMode) {
-        self.denials.with_label_values(&[mode.as_str()]).inc();
+        self.denials.with_label_values(&[mode.into_str()]).inc();
     }
 
     /// Counts messages refused by this limit.

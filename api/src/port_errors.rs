@@ -107,7 +107,7 @@ impl From<ClusterError> for Problem {
             ClusterError::NoNode => Self::new(code::NO_NODE, "the cluster has no node with this id"),
             ClusterError::NoGroup(group) => Self::new(
                 code::NO_GROUP,
-                format!("there is no group {}: the messages are stored in a database", group.as_str()),
+                format!("there is no group {}: the messages are stored in a database", group.into_str()),
             ),
             ClusterError::Unsafe(reason) => Self::new(code::UNSAFE, reason),
             ClusterError::Unfinished(reason) => {
@@ -162,7 +162,7 @@ impl From<Refusal> for Problem {
             }
             Refusal::WrongMode(mode) => Self::new(
                 code::WRONG_MODE,
-                format!("this name belongs to a service with the mode `{}`", mode.as_str()),
+                format!("this name belongs to a service with the mode `{}`", mode.into_str()),
             ),
             Refusal::NoTopic => Self::new(code::NO_TOPIC, "no topic has this name"),
             Refusal::NoSubscription => {

@@ -288,8 +288,8 @@ impl Problem {
         let parts = self.extensions();
         parts.transaction_status = Some(status);
         parts.outcome = match status {
-            Status::Committing | Status::Committed => Some(Outcome::Committed.as_str()),
-            Status::Aborting | Status::Aborted => Some(Outcome::Aborted.as_str()),
+            Status::Committing | Status::Committed => Some(Outcome::Committed.into_str()),
+            Status::Aborting | Status::Aborted => Some(Outcome::Aborted.into_str()),
             _ => parts.outcome,
         };
         self
@@ -511,7 +511,7 @@ impl Problem {
             violated_policies: parts.map_or(&[], |parts| &parts.violated_policies),
             saga_open: parts.and_then(|parts| parts.saga_open),
             saga_id: parts.and_then(|parts| Some(parts.saga?.0)),
-            saga_status: parts.and_then(|parts| Some(parts.saga?.1.as_str())),
+            saga_status: parts.and_then(|parts| Some(parts.saga?.1.into_str())),
             saga_compensating: parts.is_some_and(|parts| parts.saga_compensating),
             saga_equal: parts.is_some_and(|parts| parts.saga_equal),
             compensated_by: parts.and_then(|parts| parts.compensated_by.as_ref()).map(ServiceName::as_str),

@@ -44,7 +44,7 @@ pub(crate) struct Scopes(pub(crate) Vec<Scope>);
 
 impl Scopes {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let valid_scopes = || Scope::ALL.map(Scope::as_str).join(", ");
+        let valid_scopes = || Scope::ALL.map(<&str>::from).join(", ");
         let words = parse::list(text).into_iter().flat_map(str::split_whitespace);
         let scope = |word: &str| {
             word.parse::<Scope>().map_err(|_| format!("{word} is not a scope; known: {}", valid_scopes()))

@@ -69,10 +69,10 @@ async fn ask_running_node(folder: &Path, authorities: Option<Vec<u8>>) -> Option
         (Check::DISTANCE, CheckStatus::Degraded),
     ];
     problems.into_iter().find_map(|(name, status)| {
-        let check = checks.remove(name).filter(|check| check.status == status.as_str())?;
+        let check = checks.remove(name).filter(|check| check.status == status.into_str())?;
         Some(Finding {
             part: "running node",
-            status: status.as_str(),
+            status: status.into_str(),
             found: check.detail,
             cure: Some("remove this cause; the node then recovers by itself".to_owned()),
             code: None,

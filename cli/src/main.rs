@@ -8,7 +8,6 @@ mod args;
 mod backup;
 mod batch_policy;
 mod bench;
-mod bench_compare;
 mod bench_job;
 mod breakers;
 mod bridge;

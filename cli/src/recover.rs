@@ -65,14 +65,14 @@ pub(super) async fn run(args: Args, printer: Output) -> Result<(), Failure> {
 fn document(report: &RecoveryReport, done: bool) -> Value {
     let group = |(group, found): &(Group, GroupOutcome)| match found {
         GroupOutcome::Recovered(remains) => json!({
-            "group": group.as_str(),
+            "group": group.into_str(),
             "lost": false,
             "last_index": remains.last_index,
             "voters": remains.voters.keys().collect::<Vec<_>>(),
             "damage": remains.lost,
         }),
         GroupOutcome::Lost { damage, aside } => json!({
-            "group": group.as_str(),
+            "group": group.into_str(),
             "lost": true,
             "damage": damage,
             "set_aside": aside.as_ref().map(|path| path.to_string_lossy()),

@@ -409,7 +409,7 @@ async fn retry_at_service(
     let (restored, wanted): (Vec<_>, Vec<_>) = stuck
         .into_iter()
         .filter(|saga| saga.target_service == *service)
-        .partition(|saga| saga.stuck_reason == StuckReason::Restored.as_str());
+        .partition(|saga| saga.stuck_reason == StuckReason::Restored.into_str());
 
     let result = retry_all(client, output, &wanted, options).await;
     if !restored.is_empty() {

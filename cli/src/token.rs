@@ -22,7 +22,7 @@ const EXAMPLE: &str = "Example:
 
 /// Create an access token.
 #[derive(Debug, clap::Args)]
-#[command(after_help = format!("Scopes: {}\n\n{EXAMPLE}", Scope::ALL.map(Scope::as_str).join(" ")))]
+#[command(after_help = format!("Scopes: {}\n\n{EXAMPLE}", Scope::ALL.map(<&str>::from).join(" ")))]
 pub(super) struct Args {
     /// The service that the token speaks for.
     #[arg(long, value_name = "NAME")]

@@ -134,7 +134,7 @@ pub async fn run(
     }
     source.folder.save(source.identity.moved(source.origin.entry))?;
     import.finish().await.map_err(import_error)?;
-    let aside = source.folder.set_group_aside(Group::Messages.as_str(), wall)?;
+    let aside = source.folder.set_group_aside(Group::Messages.into_str(), wall)?;
     Ok(CopyReport { origin: source.origin, done, already_copied, aside: Some(aside), damaged })
 }
 
@@ -160,7 +160,7 @@ impl Source {
             }
             _ => folder.create_folders()?,
         }
-        let dir = folder.path().join(Group::Messages.as_str());
+        let dir = folder.path().join(Group::Messages.into_str());
         let export = Export::open(&dir.join("db")).await?;
         let rebuild = Rebuild { log_dir: dir.join("log"), applied: export.applied().clone() };
         let surveyed = tokio::task::spawn_blocking(move || rebuild.inspect()).await;
@@ -224,7 +224,7 @@ async fn damaged_in(old: &Path, done: CopyProgress) -> Vec<MessageId> {
 fn old_data(folder: &Path) -> Option<PathBuf> {
     let entries = fs::read_dir(folder).ok()?.flatten();
     let aside = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("set-aside-"));
-    let old = aside.map(|entry| entry.path().join(Group::Messages.as_str()).join("db"));
+    let old = aside.map(|entry| entry.path().join(Group::Messages.into_str()).join("db"));
     old.filter(|old| old.is_dir()).max()
 }
 

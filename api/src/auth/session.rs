@@ -114,7 +114,7 @@ impl Session {
             }
             None => Rights::Claimed {
                 service: caller.service.clone(),
-                scopes: caller.scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
+                scopes: caller.scopes.iter().map(|scope| scope.into_str().to_owned()).collect(),
                 manages: caller.manages.clone(),
             },
         };

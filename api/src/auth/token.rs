@@ -45,7 +45,7 @@ struct IssuedClaims<'a> {
 /// When signing fails.
 pub fn issue(secret: &[u8], grant: &Grant<'_>) -> Result<String, jsonwebtoken::errors::Error> {
     super::crypto::install_crypto();
-    let words: Vec<&str> = grant.scopes.iter().map(|scope| scope.as_str()).collect();
+    let words: Vec<&str> = grant.scopes.iter().map(|scope| scope.into_str()).collect();
     let claims = IssuedClaims {
         sub: grant.subject,
         scope: words.join(" "),

@@ -107,7 +107,7 @@ impl Caller {
         }
         self.require_grant()?;
 
-        let names: Vec<&str> = scopes.iter().map(|scope| scope.as_str()).collect();
+        let names: Vec<&str> = scopes.iter().map(|scope| scope.into_str()).collect();
         let problem = Problem::new(code::SCOPE, format!("the token needs the scope {}", names.join(" or ")));
         // The first scope is the weakest one that is enough.
         Err(match scopes.first() {
@@ -200,7 +200,7 @@ fn foreign_service_problem(
             format!("the token speaks for no service: {:?} is not the name of a service", caller.subject)
         }
     };
-    let detail = format!("{who}; for {service} it needs the scope {}", required_scope.as_str());
+    let detail = format!("{who}; for {service} it needs the scope {}", required_scope.into_str());
     Problem::new(code::FOREIGN_SERVICE, detail).required_scope(required_scope)
 }
 

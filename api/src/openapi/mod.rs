@@ -26,8 +26,8 @@ const UPDATE: &str = "UPDATE_OPENAPI";
     info(
         title = "Message Hub",
         description = "Delivers messages between services, and keeps a registry of the services and their health.\n\nEvery answer \
-                       that is not 2xx is a problem (RFC 9457) with a stable code `HUB-nnnn`; `message-hub explain \
-                       HUB-nnnn` says cause and cure. Any node answers any call.",
+                       that is not 2xx is a problem (RFC 9457) with a stable code `HUB-nnnn`, except for a header that \
+                       cannot be read; `message-hub explain HUB-nnnn` says cause and cure. Any node answers any call.",
         license(name = "Apache-2.0", identifier = "Apache-2.0"),
     ),
     components(schemas(

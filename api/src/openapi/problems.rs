@@ -454,7 +454,7 @@ fn apply_spec(operation: &mut Operation, spec: &OperationSpec) {
     }
     if let Some(scopes) = spec.scopes {
         // One of the scopes is enough, so each is an alternative.
-        let each = scopes.iter().map(|scope| SecurityRequirement::new("token", [scope.as_str()]));
+        let each = scopes.iter().map(|scope| SecurityRequirement::new("token", [scope.into_str()]));
         operation.security = Some(each.collect());
     }
 }

@@ -111,7 +111,7 @@ async fn erase_message(
         };
         let state = hub.read_control(true, hub.deadline()).await?;
         if let Some(exclusion) = Exclusion::from_erasure(&record, &state.sagas) {
-            return Err(refuse(exclusion).message_status(record.status.as_str()));
+            return Err(refuse(exclusion).message_status(record.status.into_str()));
         }
 
         let eraser = eraser(&hub, &state);
@@ -148,7 +148,7 @@ async fn erase_saga(
         let state = hub.read_control(true, hub.deadline()).await?;
         if let Some(saga) = state.sagas.open().get(&id) {
             let detail =
-                format!("the saga is {}, and can be erased once it has ended", saga.status().as_str());
+                format!("the saga is {}, and can be erased once it has ended", saga.status().into_str());
             return Err(Problem::new(code::SAGA_CONFLICT, detail));
         }
 

@@ -30,6 +30,6 @@ pub(super) async fn authorize(
         return Ok(());
     }
 
-    let detail = format!("others carry the label {label:?}: setting it needs the scope {}", admin.as_str());
+    let detail = format!("others carry the label {label:?}: setting it needs the scope {}", admin.into_str());
     Err(Problem::new(code::SCOPE, detail).required_scope(admin))
 }

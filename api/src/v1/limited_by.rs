@@ -110,7 +110,7 @@ impl LimitedBy {
                 command::config_show(),
             ),
         };
-        Self { limit: bottleneck.as_str(), explanation, action }
+        Self { limit: bottleneck.into_str(), explanation, action }
     }
 }
 

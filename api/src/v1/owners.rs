@@ -55,13 +55,13 @@ pub(super) fn read_removal<T: Resource>(params: &mut Params, is_admin: bool) -> 
 
 /// The owner of each field, by their names; `None` if the cluster does not record them yet.
 pub(super) fn owner_names<T: Fields>(state: &State, values: &Owned<T>) -> Option<BTreeMap<String, String>> {
-    let owners = values.owners().map(|(field, owner)| (field.to_string(), owner.as_str().to_owned()));
+    let owners = values.owners().map(|(field, owner)| (field.to_string(), owner.into_str().to_owned()));
     state.owns_all_values().then(|| owners.collect())
 }
 
 /// The values that do not apply, by the name of their owner.
 pub(super) fn overridden<T: Fields>(values: &Owned<T>) -> BTreeMap<String, T> {
-    values.overridden_values().into_iter().map(|(owner, own)| (owner.as_str().to_owned(), own)).collect()
+    values.overridden_values().into_iter().map(|(owner, own)| (owner.into_str().to_owned(), own)).collect()
 }
 
 /// What an operator sets before the upgrade is finished has no owner.

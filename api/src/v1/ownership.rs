@@ -236,7 +236,7 @@ pub(super) fn require_manager_decision(by: Option<&str>, what: &str, operator: S
         return Ok(());
     }
     let detail =
-        format!("{what} is an operator's decision: changing it needs the scope {}", operator.as_str());
+        format!("{what} is an operator's decision: changing it needs the scope {}", operator.into_str());
     Err(Problem::new(code::SCOPE, detail).required_scope(operator))
 }
 

@@ -92,7 +92,7 @@ impl From<Grant> for GrantView {
             subject,
             group,
             service,
-            scopes: scopes.iter().map(|scope| scope.as_str()).collect(),
+            scopes: scopes.iter().map(|scope| scope.into_str()).collect(),
             manages,
         }
     }
@@ -130,7 +130,7 @@ async fn who(
         subject: caller.subject.clone(),
         service: caller.service.clone(),
         token_id: caller.token.as_ref().and_then(|token| token.id.clone()),
-        scopes: caller.scopes.iter().map(|scope| scope.as_str()).collect(),
+        scopes: caller.scopes.iter().map(|scope| scope.into_str()).collect(),
         needs_token: matches!(hub.access, Access::Tokens(_)),
         no_grant_reason: caller.no_grant_reason.clone(),
         claims,

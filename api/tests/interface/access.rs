@@ -201,7 +201,7 @@ async fn scopes() {
                 let response = response.rejected(code::SCOPE);
                 let wanted = format!(
                     r#"Bearer realm="message-hub", error="insufficient_scope", scope="{}""#,
-                    allowed[0].as_str()
+                    allowed[0].into_str()
                 );
                 assert_eq!(response.header("www-authenticate"), Some(wanted.as_str()));
             }

@@ -133,8 +133,6 @@ async fn what_nodes_say_is_shown() {
     assert_eq!(shown["windows"][1].get("unhealthy"), None);
     assert_eq!(shown["windows"][2], json!({"node_id": 3, "status": "unreachable"}), "not guessed");
     assert_eq!(shown["live_failure_count"], 4, "of those that answered");
-    harness.fakes.neighbours.windows.lock().insert(NodeId(3), PeerWindow::Unsupported);
-    assert_eq!(get(&harness, "stock").await.expect(200).json()["windows"][2]["status"], "unsaid");
     // A list does not ask the other nodes.
     let asked = || harness.fakes.neighbours.request_count.load(std::sync::atomic::Ordering::SeqCst);
     let before = asked();

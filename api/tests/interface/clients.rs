@@ -263,9 +263,9 @@ async fn services_get_the_calls_that_the_document_describes() {
     };
     for call in [transaction::Call::Prepare, transaction::Call::Commit, transaction::Call::Abort] {
         let sent = callback(Some(call)).request(patience).unwrap();
-        check(&document, call.as_str(), &sent);
+        check(&document, call.into_str(), &sent);
         let received: ParticipantCall = serde_json::from_slice(&sent.body).unwrap();
-        assert_eq!((received.phase.as_str(), &received.own_metadata["amount"]), (call.as_str(), &json!(5)));
+        assert_eq!((received.phase.as_str(), &received.own_metadata["amount"]), (call.into_str(), &json!(5)));
     }
     check(&document, "status", &callback(None).request(patience).unwrap());
 

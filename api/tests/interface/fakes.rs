@@ -1,9 +1,5 @@
 //! Ports in memory: small enough to understand, strict enough to catch mistakes of the API.
 
-#[path = "../../../storage/src/suite/local/replicator.rs"]
-#[allow(warnings, clippy::all, clippy::pedantic, reason = "each crate uses a part of it")]
-mod replicator;
-
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -29,11 +25,11 @@ use hub_core::port::{
 };
 use hub_core::registry::CheckKind;
 use hub_core::time::{Moment, Timestamp};
+use hub_storage::suite::{FakeLog, FakeReplicator, Written};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use self::replicator::{FakeLog, FakeReplicator, Written};
 use crate::backups::FakeBackups;
 use crate::fake_cache::FakeCache;
 use crate::fake_direct::FakeDirect;
@@ -250,7 +246,7 @@ impl MessageStore for FakeStore {
                         .any(|name| name == message.sender.as_str() || name == message.target.as_str())
                 })
                 && filter.tenant.as_deref().is_none_or(|tenant| message.tenant() == Some(tenant))
-                && filter.dead_reason.is_none_or(|why| record.dead_reason.as_deref() == Some(why.as_str()))
+                && filter.dead_reason.is_none_or(|why| record.dead_reason.as_deref() == Some(why.into_str()))
                 && filter
                     .error
                     .as_ref()
@@ -701,7 +697,7 @@ impl ClusterControl for FakeCluster {
     }
 
     async fn transfer(&self, group: Group, to: Option<NodeId>, _: Instant) -> Result<NodeId, ClusterError> {
-        self.done(format!("transfer {} {to:?}", group.as_str()), to.unwrap_or(NodeId(3)))
+        self.done(format!("transfer {} {to:?}", group.into_str()), to.unwrap_or(NodeId(3)))
     }
 
     async fn drain(&self, node: NodeId, _: Instant) -> Result<(), ClusterError> {

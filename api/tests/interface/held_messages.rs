@@ -264,7 +264,7 @@ async fn a_transaction_is_aborted_if_its_messages_cannot_be_stored() {
         Some(|| StoreError::Unavailable { reason: "away".into(), retryable: true });
     post(&rig, ALL, body.clone()).await.expect(503).rejected(code::STORE_UNAVAILABLE);
     let statuses = || -> Vec<_> {
-        rig.fakes.control.view().transactions.all().values().map(|one| one.status().as_str()).collect()
+        rig.fakes.control.view().transactions.all().values().map(|one| one.status().into_str()).collect()
     };
     assert_eq!(statuses(), ["aborted"]);
     // With a key, the transaction waits for the repeat.

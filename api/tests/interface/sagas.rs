@@ -129,7 +129,7 @@ async fn a_last_step_without_a_compensation_is_not_compensated_unless_it_decline
         advance(&harness, id, Outcome::Failed).await;
 
         harness.call(Call::post(&format!("{SAGAS}/{id}/abort")).token(&owner())).await.expect(abort);
-        assert_eq!(saga(&harness, id).status().as_str(), status);
+        assert_eq!(saga(&harness, id).status().into_str(), status);
     }
 }
 

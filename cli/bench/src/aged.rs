@@ -14,7 +14,7 @@ use hub_devtools::bench::{
     clients, incompressible_text, leader, merge_failures, message_id,
 };
 use hub_devtools::note;
-use message_hub_client::{Call, Client, source};
+use message_hub_client::{Call, Client, Group, source};
 use serde::Serialize;
 use serde_json::json;
 
@@ -137,7 +137,7 @@ impl AgedReport {
 /// # Errors
 /// When the store does not reach its size, or a node does not come back.
 pub(crate) async fn run(harness: &mut Harness, options: &AgedOptions) -> Result<AgedReport, Error> {
-    if !harness.view().await?.groups.contains_key("messages") {
+    if harness.view().await?.groups.messages.is_none() {
         return Err(Error::Usage("this measurement needs the built-in store".to_owned()));
     }
     let database_bytes = fill(harness, options).await?;
@@ -211,7 +211,7 @@ async fn measure(
     options: &AgedOptions,
     failures: &mut BTreeMap<String, u64>,
 ) -> Result<EventReport, Error> {
-    let leader = leader(harness, "messages").await?;
+    let leader = leader(harness, Group::Messages).await?;
     let node = (leader + 1) % harness.nodes();
     let folders = [data_folder(harness, leader)?, data_folder(harness, node)?];
 

@@ -66,7 +66,7 @@ impl Claims {
     #[must_use]
     pub fn new(service: &ServiceName, scopes: &[Scope], ttl: Duration) -> Self {
         let now = source::unix_seconds();
-        let mut words: Vec<&str> = scopes.iter().copied().map(Scope::as_str).collect();
+        let mut words: Vec<&str> = scopes.iter().copied().map(<&str>::from).collect();
         words.dedup();
         Self {
             sub: service.to_string(),

@@ -258,7 +258,7 @@ fn rule_rows(AccessRuleItem { name, rule, owners, .. }: &AccessRuleItem) -> Vec<
         let mut owners = owners.clone().unwrap_or_default();
         owners.retain(|name, _| name == field || name == "mode");
         let set_by = owners::describe(Some(&owners));
-        [name.as_str(), rule.mode.as_str(), service, may, types, &set_by].map(str::to_owned).to_vec()
+        [name.as_str(), rule.mode.into_str(), service, may, types, &set_by].map(str::to_owned).to_vec()
     };
     let sender_row = |sender: &AllowedSender| {
         let types = sender.message_types.as_ref().map(|types| types.join(", "));

@@ -207,7 +207,7 @@ fn add_missing(patterns: &mut Vec<String>, more: Vec<String>) {
 async fn require_full_view(client: &Client) -> Result<(), Failure> {
     let session: Value = client.send(Call::get("/api/v1/session")).await?.json()?;
     let has =
-        |scope: Scope| session["scopes"].as_array().is_some_and(|all| all.contains(&json!(scope.as_str())));
+        |scope: Scope| session["scopes"].as_array().is_some_and(|all| all.contains(&json!(scope.into_str())));
 
     if has(Scope::ClusterAdmin) && (has(Scope::MessagesTrack) || has(Scope::MessagesAdmin)) {
         return Ok(());

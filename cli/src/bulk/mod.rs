@@ -196,7 +196,7 @@ pub(crate) async fn run(
 /// Says how many of the dead letters to replay were refused by their target, which would refuse the same
 /// content again.
 async fn warn_if_rejected(client: &Client, kind: JobKind, request: &JobRequest<'_>) {
-    let rejected = DeadReason::Rejected.as_str();
+    let rejected = DeadReason::Rejected.into_str();
     let mut input = request.dry_run();
     if input.action != JobAction::Replay
         || input.filter.reason.as_ref().is_some_and(|reason| reason != rejected)
@@ -220,7 +220,7 @@ async fn warn_if_rejected(client: &Client, kind: JobKind, request: &JobRequest<'
 fn confirm(kind: JobKind, request: &JobRequest<'_>, preview: &Preview) -> Result<bool, Failure> {
     let what = preview.count(kind);
     let rate = request.rate();
-    output::note(&format!("{} {what}, at most {rate} a second. The newest:", request.action.as_str()));
+    output::note(&format!("{} {what}, at most {rate} a second. The newest:", request.action.into_str()));
     for MessageView { id, target_service, message_type, error_message, target_reason, .. } in &preview.newest
     {
         let error = target_reason.as_deref().or(error_message.as_deref()).unwrap_or_default();

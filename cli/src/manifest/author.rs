@@ -47,7 +47,7 @@ impl Manifest {
 
 /// The fields of a rule whose value that applies is an operator's.
 pub(super) fn operator_fields(item: &AccessRuleItem) -> impl Iterator<Item = RuleField> {
-    RuleField::ALL.into_iter().filter(|field| owner_of(item, *field) == Some(Owner::Operator.as_str()))
+    RuleField::ALL.into_iter().filter(|field| owner_of(item, *field) == Some(Owner::Operator.into_str()))
 }
 
 fn owner_of(item: &AccessRuleItem, field: RuleField) -> Option<&str> {
@@ -56,14 +56,14 @@ fn owner_of(item: &AccessRuleItem, field: RuleField) -> Option<&str> {
 
 /// Whether the hub records the owners of this rule, and no manifest is among them.
 pub(super) fn is_unclaimed(item: &AccessRuleItem) -> bool {
-    let manifest = Owner::Manifest.as_str();
+    let manifest = Owner::Manifest.into_str();
     let has_none = item.owners.as_ref().is_some_and(|owners| owners.values().all(|owner| owner != manifest));
     has_none && !item.overridden.contains_key(manifest)
 }
 
 /// The values of a rule that a manifest replaces: its own, and those without an owner.
 pub(super) fn replaced_values(item: &AccessRuleItem) -> RuleValues {
-    let overridden = item.overridden.get(Owner::Manifest.as_str()).cloned().unwrap_or_default();
+    let overridden = item.overridden.get(Owner::Manifest.into_str()).cloned().unwrap_or_default();
     let mut values = RuleValues::from(item.rule.clone());
     operator_fields(item).for_each(|field| values.copy(&field, &overridden));
     values

@@ -88,7 +88,10 @@ pub(super) fn to_manifest(registry: &Registry, label: Option<String>) -> Manifes
         manifest.services.insert(name.clone(), ServiceEntry { settings, ..ServiceEntry::default() });
 
         let weights = service.instances.iter().filter_map(|instance| {
-            Some((format!("instances.{}.weight", instance.id), instance.weight_owner()?.as_str().to_owned()))
+            Some((
+                format!("instances.{}.weight", instance.id),
+                instance.weight_owner()?.into_str().to_owned(),
+            ))
         });
         add_owners(&mut manifest, name.to_string(), service.owners.clone().into_iter().chain(weights));
     }

@@ -254,7 +254,7 @@ fn upsert_rules(
         let old = item.map(|item| labelled(json!(author::replaced_values(item)), old_label));
         let mut new = labelled(json!(RuleValues::from(body)), author.label.or(old_label));
         if item.is_some_and(author::is_unclaimed) {
-            new["owner"] = Owner::Manifest.as_str().into();
+            new["owner"] = Owner::Manifest.into_str().into();
         }
         changes.extend(upsert(ResourceKind::Access, name, old.as_ref(), &new, vec![call]));
     }
@@ -345,7 +345,7 @@ fn comparable(service: &RegisteredService, other: Option<&RegisteredService>, re
 
         let mut others = other.into_iter().flat_map(|other| &other.instances);
         if others.any(|other| other.id == instance.id && other.weight == instance.weight) {
-            let own = instance.weights.get(Owner::Manifest.as_str());
+            let own = instance.weights.get(Owner::Manifest.into_str());
             fields.insert(format!("weights.{}", instance.id), json!(own));
         }
     }
@@ -374,7 +374,7 @@ fn with_ownership(mut fields: Value, Ownership { owners, overridden }: &Ownershi
     for (field, owner) in owners {
         fields[format!("owners.{field}")] = json!(owner);
     }
-    fields["overridden"] = json!(overridden.get(Owner::Manifest.as_str()));
+    fields["overridden"] = json!(overridden.get(Owner::Manifest.into_str()));
     fields
 }
 

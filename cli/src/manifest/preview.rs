@@ -118,7 +118,7 @@ fn warn_of_unowned_resets(old: &RegisteredService, new: &RegisteredService) {
     let reset: Vec<_> = Setting::ALL.iter().map(|setting| setting.name()).filter(is_reset).collect();
 
     // Once a registration or a manifest owns any, these are only defaults that follow from other changes.
-    let is_claimed = old.owners.values().any(|owner| owner != SettingOwner::Operator.as_str());
+    let is_claimed = old.owners.values().any(|owner| owner != SettingOwner::Operator.into_str());
     if !is_claimed && !reset.is_empty() {
         output::note(&format!(
             "warning: services.{}: the file resets settings that have no owner yet: {}. To keep one, add it to the \

@@ -62,7 +62,7 @@ pub(super) struct RegisteredInstance {
 
 impl RegisteredInstance {
     pub(super) fn has_weight_of(&self, owner: SettingOwner) -> bool {
-        self.weights.contains_key(owner.as_str())
+        self.weights.contains_key(owner.into_str())
     }
 
     /// The owner whose weight applies.
@@ -93,10 +93,10 @@ pub(super) struct Ownership {
 impl Ownership {
     /// Whether the service or an operator has set the field.
     pub(super) fn is_set_by_others(&self, field: &str) -> bool {
-        let own = self.overridden.get(SettingOwner::Registration.as_str());
+        let own = self.overridden.get(SettingOwner::Registration.into_str());
         let names: &[&str] = if field == "timing" { &["cron", "every_seconds"] } else { &[field] };
 
-        self.owners.get(field).is_some_and(|owner| owner != SettingOwner::Manifest.as_str())
+        self.owners.get(field).is_some_and(|owner| owner != SettingOwner::Manifest.into_str())
             || own.is_some_and(|values| names.iter().any(|name| values.get(name).is_some()))
     }
 }
@@ -249,7 +249,7 @@ impl RegisteredService {
         for setting in Setting::ALL.iter().map(|setting| setting.name()) {
             match (self.owners.get(setting), setting.split_once('.')) {
                 // Even a default: without it, the manifest would give the setting back.
-                (Some(owner), _) if owner == SettingOwner::Manifest.as_str() => {
+                (Some(owner), _) if owner == SettingOwner::Manifest.into_str() => {
                     let place = setting.split('.').fold(&mut settings, |object, key| &mut object[key]);
                     *place = self.value(setting).clone();
                 }

@@ -96,7 +96,7 @@ pub(crate) async fn erase_one(
             _ if status.is_final() => "Repeat this command once its resends have ended",
             _ => "Repeat this command once it has ended",
         };
-        output::note(&format!("left out: {id} is {}. {cure}", status.as_str()));
+        output::note(&format!("left out: {id} is {}. {cure}", status.into_str()));
     }
     if skipped.is_empty() { Ok(()) } else { Err(Failure::Reported(Exit::Partial)) }
 }

@@ -101,7 +101,8 @@ fn every_command() -> anyhow::Result<()> {
 fn every_error() -> anyhow::Result<()> {
     let mut text = String::from(
         "# Errors\n\n\
-         Every refusal has a code that never changes its meaning. Programs find it in the field `code` of an error answer \
+         Every refusal has a code that never changes its meaning. Only a request header that cannot be read gets a plain status. \
+         Programs find the code in the field `code` of an error answer \
          (`application/problem+json`), people in the last line of a command or a log. On the command line:\n\n\
          ```sh\n\
          message-hub explain HUB-1202\n\

@@ -19,8 +19,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("webpki-roots", &[]),
     ("hub-raft", &["hub-core", "hub-failpoint", "hub-platform", "hub-tls"]),
     ("hub-storage", &["hub-core", "hub-tls", "hub-storage", "hub-test-servers"]),
-    // Tests compare the document with what services get.
-    ("hub-api", &["hub-types", "hub-core", "hub-tls", "hub-outbound"]),
+    // Tests compare the document with what services get, and use the suite's replicator.
+    ("hub-api", &["hub-types", "hub-core", "hub-tls", "hub-outbound", "hub-storage"]),
     // It calls the API like any other client.
     ("hub-console", &["hub-types"]),
     ("hub-outbound", &["hub-core", "hub-tls"]),

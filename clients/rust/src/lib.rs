@@ -1,10 +1,11 @@
 //! A client of Message Hub's REST API. It fails over between nodes, keeps deadlines and returns problems as
 //! values.
 
+#![warn(missing_docs)]
+
 mod answer;
 mod call;
 mod client;
-mod cluster;
 mod credentials;
 mod download;
 mod error;
@@ -17,13 +18,15 @@ mod transaction;
 pub use answer::Answer;
 pub use call::{Call, push_query, segment};
 pub use client::Client;
-pub use cluster::{CatchUpView, ClusterView, GroupView, NodeView, StandstillView, UpgradeView};
 pub use credentials::{TokenLookup, read_token_file};
 pub use download::Download;
 pub use error::Error;
 pub use hub_types::access::RevocationInput;
 pub use hub_types::breaker::{BreakerConfigInput, BreakerInput, ModeInput, ResetInput};
-pub use hub_types::cluster::{DrainInput, TransferInput};
+pub use hub_types::cluster::{
+    CatchUpView, CheckView, ClusterView, DrainInput, GroupView, GroupsView, NodeView, StandstillView,
+    StoreView, TransferInput, UpgradeView,
+};
 pub use hub_types::consumer::{
     AckBatchInput, AckInput, ExtendInput, LeaseView, NackInput, ReceiveInput, ReceivedBatch, ReceivedMessage,
     SnoozeInput,
@@ -48,8 +51,7 @@ pub use hub_types::service_settings::{
 };
 pub use hub_types::time::Timestamp;
 pub use hub_types::topic::{
-    BackfillPreview, BackfillView, SubscribeInput, SubscriptionInput, SubscriptionView, TopicInput,
-    TopicPage, TopicView,
+    BackfillPreview, BackfillView, SubscriptionInput, SubscriptionView, TopicInput, TopicPage, TopicView,
 };
 pub use messages::{MessageError, Messages};
 pub use options::Options;

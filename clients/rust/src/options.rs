@@ -13,8 +13,8 @@ use url::Url;
 use super::credentials::Credentials;
 use super::{Client, Error};
 
-/// How long an unused connection is kept. The pool may open a spare one, on which a node answers 408 after
-/// ten seconds.
+/// How long an unused connection is kept. The pool may open a spare one, which a node closes after ten
+/// seconds.
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Which nodes to call, and with which token.

@@ -73,7 +73,7 @@ impl Grant {
             return match OWN_SERVICE_SCOPES.iter().find(|scope| self.scopes.contains(scope)) {
                 Some(scope) => Err((
                     "service",
-                    format!("is required: {} is about the caller's own service", scope.as_str()),
+                    format!("is required: {} is about the caller's own service", scope.into_str()),
                 )),
                 None => Ok(()),
             };

@@ -74,7 +74,7 @@ impl AccessRules {
     #[must_use]
     pub fn replay_denial(&self, record: &Record) -> Option<Denial> {
         let is_denied = record.status == Status::DeadLetter
-            && record.dead_reason.as_deref() == Some(DeadReason::AccessDenied.as_str());
+            && record.dead_reason.as_deref() == Some(DeadReason::AccessDenied.into_str());
         let message = &record.message;
         let (topic, _) = message.publication().filter(|_| is_denied)?;
 

@@ -32,14 +32,14 @@ pub struct Record {
 impl Record {
     /// What a job is to do. Like its end, it has the same id wherever it is recorded.
     pub fn from_job_start(job: &Job) -> Self {
-        let details = format!("{} with {}", job.spec.action.as_str(), job.spec.selector.describe());
+        let details = format!("{} with {}", job.spec.action.into_str(), job.spec.selector.describe());
         Self::of_job(job, "job.start", job.spec.started_at, &details)
     }
 
     /// What a job has done; `None` while it runs.
     pub fn from_job_end(job: &Job) -> Option<Self> {
         let JobCounts { done, skipped, failed } = job.counts;
-        let (action, status) = (job.spec.action.as_str(), job.status().as_str());
+        let (action, status) = (job.spec.action.into_str(), job.status().into_str());
         let details = format!("{action} {status}: {done} done, {skipped} skipped, {failed} failed");
         Some(Self::of_job(job, "job.end", job.ended_at?, &details))
     }

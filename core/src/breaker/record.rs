@@ -25,13 +25,6 @@ pub enum State {
     HalfOpen,
 }
 
-impl State {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// What decides whether deliveries go out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
@@ -52,13 +45,6 @@ impl Mode {
     #[must_use]
     pub const fn is_forced(self) -> bool {
         matches!(self, Self::ForcedOpen | Self::ForcedClosed)
-    }
-}
-
-impl Mode {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
     }
 }
 

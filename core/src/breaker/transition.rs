@@ -120,7 +120,7 @@ pub enum Refused {
     #[error("the node does not have the probe")]
     NotHolder,
     /// An operator currently controls the breaker.
-    #[error("the breaker is in mode {}", .mode.as_str())]
+    #[error("the breaker is in mode {}", .mode.into_str())]
     Mode {
         /// Its mode.
         mode: Mode,

@@ -134,10 +134,3 @@ pub enum Bottleneck {
     /// The service's circuit breaker.
     Breaker,
 }
-
-impl Bottleneck {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}

@@ -67,7 +67,7 @@ pub enum Refusal {
     #[error("an operator has decided otherwise")]
     OperatorDecision,
     /// The command does not apply to a service with this mode.
-    #[error("service has the mode {}", .0.as_str())]
+    #[error("service has the mode {}", .0.into_str())]
     WrongMode(DeliveryMode),
     /// No such topic.
     #[error("no such topic")]

@@ -80,7 +80,7 @@ pub struct Nack {
     pub delay: Option<Duration>,
     /// Whether no retry can succeed.
     pub reject: bool,
-    /// Whether `delay` uses no retry. Set it only if [that is allowed](super::Snooze::is_allowed).
+    /// Whether `delay` uses no retry. Never set for a test message, which must end with its first attempt.
     pub snooze: bool,
     /// What the consumer could not read. If this is set, the hub decides instead of the fields above.
     pub unreadable: Option<Unreadable>,

@@ -50,13 +50,6 @@ impl AttemptOutcome {
     }
 }
 
-impl AttemptOutcome {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// What is wrong with a target's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CertificateFault {
@@ -141,13 +134,6 @@ impl TransportError {
             Self::ProxyUnreachable => "could not connect to the proxy (see HTTPS_PROXY and HTTP_PROXY)",
             Self::ProxyRefused => "the proxy refused the hub's login, or a tunnel to the target",
         }
-    }
-}
-
-impl TransportError {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
     }
 }
 
@@ -258,13 +244,6 @@ impl DeadReason {
         Self::BacklogFull,
         Self::AccessDenied,
     ];
-}
-
-impl DeadReason {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
 }
 
 /// What becomes of the message.

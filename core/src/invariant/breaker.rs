@@ -31,7 +31,7 @@ pub fn breaker(record: &Record, clock: Timestamp) -> Result<(), String> {
         Mode::ForcedOpen => record.state() == State::Open,
         Mode::ForcedClosed | Mode::Observe => record.state() == State::Closed,
     };
-    ensure(fits, || format!("{} in mode {}", record.state().as_str(), record.mode.as_str()))?;
+    ensure(fits, || format!("{} in mode {}", record.state().into_str(), record.mode.into_str()))?;
     ensure((record.mode == Mode::Auto) == record.mode_until.is_none(), || {
         "a mode without an end, or an end without a mode".into()
     })?;

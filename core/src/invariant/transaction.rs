@@ -76,7 +76,7 @@ fn check_decision(record: &Transaction, decision: &Decision, settled: bool) -> R
         ) => {
             ensure(!record.branches.iter().any(refused), || "a vote of no was ignored".into())?;
         }
-        (outcome, reason) => return Err(format!("{} because of {reason:?}", outcome.as_str())),
+        (outcome, reason) => return Err(format!("{} because of {reason:?}", outcome.into_str())),
     }
     let read = |branch: &&Branch| branch.vote == Some(Vote::ReadOnly);
     ensure(record.branches.iter().filter(read).all(|branch| branch.end == BranchEnd::Open), || {

@@ -129,13 +129,6 @@ impl Exclusion {
     }
 }
 
-impl Exclusion {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 fn names_original(metadata: &str) -> bool {
     serde_json::from_str::<BTreeMap<String, IgnoredAny>>(metadata)
         .is_ok_and(|entries| entries.contains_key(RESENT_FROM))

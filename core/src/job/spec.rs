@@ -78,13 +78,6 @@ impl Action {
     }
 }
 
-impl Action {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// Which messages a job is for: those that meet all conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selector {
@@ -204,7 +197,7 @@ impl JobSpec {
         ensure(selector.ids.len() <= MAX_IDS, "/filter/ids", format!("must have at most {MAX_IDS} items"))?;
         self.check_erasure()?;
         let (possible, _) = self.action.statuses();
-        let words: Vec<&str> = possible.iter().map(|status| status.as_str()).collect();
+        let words: Vec<&str> = possible.iter().map(|status| status.into_str()).collect();
         let fits = selector.status.is_none_or(|status| possible.contains(&status));
         ensure(fits, "/filter/status", format!("must be one of: {}", words.join(", ")))?;
         // A job for all dead letters makes sense; one for all messages is a mistake.

@@ -48,13 +48,6 @@ pub enum BlockCause {
     LateAck,
 }
 
-impl BlockCause {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// The blocked keys of one target, together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockedKeyCount {

@@ -268,7 +268,7 @@ impl From<&Attempt> for AttemptView {
             instance: attempt.instance.as_ref().map(ToString::to_string),
             started_at: attempt.started_at,
             duration_ms: attempt.duration_ms,
-            outcome: attempt.outcome.as_str().into(),
+            outcome: attempt.outcome.into_str().into(),
             http_status: attempt.http_status,
             error_class: attempt.error_class.clone(),
             response: attempt.response.clone(),

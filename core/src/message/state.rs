@@ -111,13 +111,6 @@ impl Status {
     }
 }
 
-impl Status {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 impl From<Status> for MessageStatus {
     fn from(status: Status) -> Self {
         match status {
@@ -142,9 +135,9 @@ mod tests {
     fn every_status_keeps_its_name_in_responses() {
         for status in Status::ALL {
             let shown = MessageStatus::from(status);
-            assert_eq!(shown.as_str(), status.as_str());
-            assert_eq!(serde_json::to_value(&shown).unwrap(), status.as_str());
-            assert_eq!(serde_json::from_value::<MessageStatus>(status.as_str().into()).unwrap(), shown);
+            assert_eq!(shown.as_str(), status.into_str());
+            assert_eq!(serde_json::to_value(&shown).unwrap(), status.into_str());
+            assert_eq!(serde_json::from_value::<MessageStatus>(status.into_str().into()).unwrap(), shown);
         }
     }
 }

@@ -55,13 +55,6 @@ pub enum CooldownCause {
     HubFault,
 }
 
-impl CooldownCause {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// A time in which an instance gets no calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Cooldown {

@@ -48,8 +48,6 @@ pub enum PeerWindow {
     Unused,
     /// It did not answer in time, so its view is unknown.
     Unreachable,
-    /// It runs a version that cannot answer this.
-    Unsupported,
 }
 
 /// Asks other nodes for their view of a target.

@@ -27,13 +27,6 @@ impl Group {
     pub const ALL: [Self; 2] = [Self::Control, Self::Messages];
 }
 
-impl Group {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// A replicated group, as this node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupStatus {
@@ -110,13 +103,6 @@ pub enum Role {
     Learner,
 }
 
-impl Role {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// A node, as this node knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
@@ -187,13 +173,6 @@ pub enum CheckStatus {
     Degraded,
     /// Does not work.
     Failing,
-}
-
-impl CheckStatus {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
 }
 
 /// One named check of this node.
@@ -287,7 +266,7 @@ pub enum ClusterError {
     #[error("no such node")]
     NoNode,
     /// There is no such group.
-    #[error("there is no group {}", .0.as_str())]
+    #[error("there is no group {}", .0.into_str())]
     NoGroup(Group),
     /// It would cost the cluster its majority, or no other node could take over.
     #[error("{0}")]

@@ -40,9 +40,6 @@ pub enum PeerQueryError {
     /// It did not answer in time.
     #[error("does not answer")]
     Unreachable,
-    /// It runs a version that cannot answer this.
-    #[error("runs a version that does not tell other nodes about this")]
-    Unsupported,
 }
 
 /// The last results of health checks, as this node knows them.

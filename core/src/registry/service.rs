@@ -29,13 +29,6 @@ pub enum KeyFormat {
     Quoted,
 }
 
-impl KeyFormat {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// What the body of a pushed message holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -47,13 +40,6 @@ pub enum BodyFormat {
     Envelope,
     /// Only the content. The other fields are `ce-*` headers.
     Content,
-}
-
-impl BodyFormat {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
 }
 
 /// What a dead letter does to its ordering key.
@@ -69,13 +55,6 @@ pub enum KeyOrdering {
     Strict,
 }
 
-impl KeyOrdering {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// How a service gets its messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -89,13 +68,6 @@ pub enum DeliveryMode {
     Pull,
     /// It is a topic: the hub copies each message for its subscribers.
     Topic,
-}
-
-impl DeliveryMode {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
 }
 
 /// How messages are delivered.
@@ -389,13 +361,6 @@ pub enum PauseCause {
     Asked,
     /// An instance answered 410. It lasts until the service registers again, or until it is ended by request.
     Gone,
-}
-
-impl PauseCause {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
 }
 
 /// The details of a pause.

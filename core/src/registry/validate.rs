@@ -190,7 +190,7 @@ fn check_push_only(errors: &mut Vec<FieldError>, registration: &Registration) {
     ] {
         if is_set {
             let detail =
-                format!("needs the delivery mode `push`: with `{}`, the hub calls nothing", mode.as_str());
+                format!("needs the delivery mode `push`: with `{}`, the hub calls nothing", mode.into_str());
             errors.push(FieldError::invalid(pointer, detail));
         }
     }

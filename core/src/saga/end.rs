@@ -34,7 +34,7 @@ impl Saga {
         let correlation_id = of_steps.map_or_else(|| self.correlation_id(), str::to_owned);
 
         let delivery_key =
-            (formats >= Formats::V0_7).then(|| self.delivery_key(["end", self.status().as_str()]));
+            (formats >= Formats::V0_7).then(|| self.delivery_key(["end", self.status().into_str()]));
         let extras = Extras { ended_saga: Some(self.id), delivery_key, ..Extras::default() };
         Some(NewMessage {
             traceparent: self.definition.traceparent.clone(),
@@ -54,7 +54,7 @@ impl Saga {
         format!(
             r#"{{"saga_id":"{}","status":"{}","cause":{},"failed_step":{},"rejection":{},"replies":{}{}{},"context":{context}}}"#,
             self.id,
-            self.status().as_str(),
+            self.status().into_str(),
             json!(self.cause.map(<&str>::from)),
             json!(failed_step.map(|step| step.name.as_str())),
             rejection.flatten().as_deref().unwrap_or("null"),

@@ -42,7 +42,7 @@ impl Observation {
         }
 
         let last_sent = record.attempts.iter().rfind(|attempt| !is_unsent(attempt));
-        let is_final_rejection = record.dead_reason.as_deref() == Some(DeadReason::Rejected.as_str())
+        let is_final_rejection = record.dead_reason.as_deref() == Some(DeadReason::Rejected.into_str())
             && last_sent.and_then(|attempt| attempt.http_status).is_none_or(|status| status == REJECTION);
         let may_be_done = has_unanswered_attempt || record.attempts.iter().any(may_have_acted);
 
@@ -72,7 +72,7 @@ impl Observation {
             return self;
         }
 
-        let ended = self.report.error.as_deref().unwrap_or(self.status.as_str());
+        let ended = self.report.error.as_deref().unwrap_or_else(|| self.status.into_str());
         let error = format!(
             "{ended}; PostgreSQL has restarted or failed over, and may have lost the record of an attempt"
         );
@@ -109,6 +109,6 @@ fn error_of(record: &Record) -> Option<Arc<str>> {
             error.clone().or_else(|| record.dead_reason.clone())
         }
         (status, Some(error)) => Some(format!("{status}; before that: {error}").into()),
-        (status, None) => Some(status.as_str().into()),
+        (status, None) => Some(status.into_str().into()),
     }
 }

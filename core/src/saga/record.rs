@@ -35,13 +35,6 @@ impl Status {
     pub const OPEN: [Self; 3] = [Self::Running, Self::Compensating, Self::Stuck];
 }
 
-impl Status {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// Whether a saga goes on by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Progress {
@@ -73,13 +66,6 @@ pub enum StuckReason {
     Restored,
 }
 
-impl StuckReason {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// Why a saga compensates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr, VariantNames)]
 #[strum(serialize_all = "snake_case", const_into_str)]
@@ -94,13 +80,6 @@ pub enum Cause {
     Aborted,
 }
 
-impl Cause {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// How the message of a move has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr, VariantNames)]
 #[strum(serialize_all = "snake_case", const_into_str)]
@@ -113,13 +92,6 @@ pub enum Outcome {
     NotSent,
     /// Any other end: the participant may have done it.
     Failed,
-}
-
-impl Outcome {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
 }
 
 /// What the leader reports about the end of a message. The saga keeps it, because the message may be deleted.
@@ -369,7 +341,7 @@ impl Saga {
             dropped_replies: if has_v0_7 { self.dropped_replies() } else { Vec::new() },
         });
         let delivery_key =
-            has_v0_7.then(|| self.delivery_key([self.current.phase.as_str(), step.name.as_str()]));
+            has_v0_7.then(|| self.delivery_key([self.current.phase.into_str(), step.name.as_str()]));
         let extras = Extras { keep_reply: true, saga, delivery_key, ..Extras::default() };
         Some(NewMessage {
             expires_at: self.expires_at(),

@@ -64,7 +64,7 @@ fn report(saga: &mut Saga, outcome: Outcome, now: Timestamp) {
 }
 
 fn position(saga: &Saga) -> String {
-    let state = saga.stuck_reason().map_or_else(|| saga.status().as_str(), <&str>::from);
+    let state = saga.stuck_reason().map_or_else(|| saga.status().into_str(), <&str>::from);
     if saga.ended_at().is_some() { state.to_owned() } else { format!("{state} {}", saga.current.step) }
 }
 
@@ -83,7 +83,7 @@ fn record(status: message::Status, policy: &RetryPolicy, responses: &[TargetResp
     for (number, response) in (1..).zip(responses) {
         let result = AttemptResult::from_response(response, policy, 0, 0, START, |_| 0);
         if let delivery::Outcome::DeadLetter(reason) = result.outcome {
-            dead_reason = Some(reason.as_str().into());
+            dead_reason = Some(reason.into_str().into());
         }
         attempts.push(Attempt {
             number,

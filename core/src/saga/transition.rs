@@ -34,7 +34,7 @@ pub enum Refused {
     #[error("the saga cannot be aborted: its pivot may have been tried, or it is completed")]
     PastPivot,
     /// The command is for a saga that is stuck.
-    #[error("the saga is {}, not stuck", status.as_str())]
+    #[error("the saga is {}, not stuck", status.into_str())]
     NotStuck {
         /// Its state.
         status: Status,
@@ -50,7 +50,7 @@ pub enum Refused {
     /// Another saga of the sender has the key, and is not compensated.
     #[error(
         "the saga {holder} has this key, and {}",
-        if *is_rolling_back { "has not compensated yet".to_owned() } else { format!("is {}", status.as_str()) }
+        if *is_rolling_back { "has not compensated yet".to_owned() } else { format!("is {}", status.into_str()) }
     )]
     KeyHeld {
         /// That saga.

@@ -30,13 +30,6 @@ pub enum Overlap {
     Skip,
 }
 
-impl Overlap {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// What happens to runs that are later than [`MISFIRE_THRESHOLD`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantNames)]
 #[strum(serialize_all = "snake_case", const_into_str)]
@@ -46,13 +39,6 @@ pub enum CatchUp {
     Last,
     /// All are left out.
     None,
-}
-
-impl CatchUp {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
 }
 
 /// Why a run was left out.
@@ -65,13 +51,6 @@ pub enum SkipReason {
     Missed,
     /// An access rule does not allow its message.
     Denied,
-}
-
-impl SkipReason {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
 }
 
 /// Why a command about a schedule had no effect.

@@ -70,13 +70,6 @@ impl Range {
     }
 }
 
-impl Range {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// A request for a report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {

@@ -111,13 +111,6 @@ impl BranchEnd {
     }
 }
 
-impl BranchEnd {
-    #[deprecated]
-    pub const fn as_str(&self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// A branch of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Branch {

@@ -55,13 +55,6 @@ impl Status {
     }
 }
 
-impl Status {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// The owner's request for a transaction that all participants have joined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RequestedPhase {
@@ -83,13 +76,6 @@ pub enum Outcome {
     Aborted,
 }
 
-impl Outcome {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// Why it was decided so.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr)]
 #[strum(serialize_all = "snake_case", const_into_str)]
@@ -109,13 +95,6 @@ pub enum Reason {
     },
     /// The store no longer has one of its messages.
     MessageLost { message: MessageId },
-}
-
-impl Reason {
-    #[deprecated]
-    pub const fn as_str(&self) -> &'static str {
-        self.into_str()
-    }
 }
 
 /// The one decision on a transaction. It never changes.

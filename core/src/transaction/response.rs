@@ -19,13 +19,6 @@ pub enum Call {
     Abort,
 }
 
-impl Call {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-}
-
 /// The state of a branch, as a participant reports it when asked for its `status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EnumString, IntoStaticStr, VariantNames)]
 #[strum(serialize_all = "snake_case", ascii_case_insensitive, const_into_str)]
@@ -46,13 +39,6 @@ impl BranchState {
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         name.replace('-', "_").parse().ok()
-    }
-}
-
-impl BranchState {
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
     }
 }
 
@@ -135,7 +121,7 @@ fn vote(branch_state: BranchState, reason: Option<&Arc<str>>) -> PrepareResult {
         BranchState::Prepared => Vote::Prepared,
         BranchState::ReadOnly => Vote::ReadOnly,
         BranchState::Committed | BranchState::Aborted => {
-            let state = || format!("answered with the state \"{}\"", branch_state.as_str()).into();
+            let state = || format!("answered with the state \"{}\"", branch_state.into_str()).into();
             Vote::No { reason: reason.map_or_else(state, truncated) }
         }
     })
@@ -317,7 +303,7 @@ mod tests {
         for branch_state in [BranchState::Aborted, BranchState::Committed] {
             for result in [stands(branch_state).to_prepare(false), stands(branch_state).to_status_of_vote()] {
                 let PrepareResult::Voted(Vote::No { reason }) = result else { panic!("{result:?}") };
-                assert!(reason.contains(branch_state.as_str()), "{reason}");
+                assert!(reason.contains(branch_state.into_str()), "{reason}");
             }
         }
     }

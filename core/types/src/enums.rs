@@ -49,13 +49,6 @@ macro_rules! enums {
             /// The words of all variants.
             pub const WORDS: &[&str] = Self::VARIANTS;
         }
-
-        impl $name {
-            #[deprecated]
-            pub const fn as_str(self) -> &'static str {
-                self.into_str()
-            }
-        }
     )+};
 }
 
@@ -147,6 +140,7 @@ enums! {
     SagaPhase { Action, Compensation }
 
     /// A group of nodes that replicate the same data.
+    #[derive(strum::Display)]
     Group { Control, Messages }
 }
 

@@ -234,6 +234,10 @@ pub struct ServicePage {
     /// The `delivery.max_concurrency` of a registration that names none.
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub default_max_concurrency: u16,
+    /// Always true. Without it, `apply` of 0.6 would not claim a manifest's settings. Version 0.8 removes it.
+    #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub records_owners: bool,
     /// Where the next page starts; null at the end.
     #[cfg_attr(feature = "openapi", schema(required = true))]
     pub next_cursor: Option<String>,

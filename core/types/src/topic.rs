@@ -18,10 +18,11 @@ pub struct TopicInput {
     pub label: Option<String>,
 }
 
-/// A [`SubscribeInput`] without a backfill.
-// The client has released it, so it cannot get new fields.
+/// Which publications a subscriber gets. A publication must pass both filters.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"message_types": ["order.*"], "metadata": {"region": ["eu"]}})))]
 pub struct SubscriptionInput {
     /// Patterns of message types, in which `*` stands for any characters; all types if empty.
     #[cfg_attr(feature = "openapi", schema(required = false, max_items = 100))]
@@ -31,21 +32,8 @@ pub struct SubscriptionInput {
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub metadata: BTreeMap<String, Vec<String>>,
     /// Names the manifest that manages it. If left out, an existing subscription keeps its label.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 100))]
     pub label: Option<String>,
-}
-
-/// Which publications a subscriber gets. A publication must pass both filters.
-#[skip_serializing_none]
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = SubscriptionInput))]
-#[cfg_attr(feature = "openapi", schema(example = json!({"message_types": ["order.*"], "metadata": {"region": ["eu"]}})))]
-pub struct SubscribeInput {
-    /// The filters and the label.
-    #[serde(flatten)]
-    #[cfg_attr(feature = "openapi", schema(inline))]
-    pub subscription: SubscriptionInput,
     /// Starts a backfill: the subscriber also gets the stored publications that were accepted at this time or
     /// later, unless it has had them. Needs the scope `topics:manage`.
     pub since: Option<Timestamp>,

@@ -141,7 +141,7 @@ impl Delivery<'_> {
         }
         if let Some(SagaExtras { origin, replies, signals, waits, dropped_replies }) = self.message.saga() {
             let SagaOrigin { id, step, phase } = origin;
-            let phase = phase.as_str();
+            let phase = phase.into_str();
             let _ = write!(
                 body,
                 r#","saga":{{"id":"{id}","step":"{step}","phase":"{phase}","replies":{replies}"#

@@ -63,7 +63,7 @@ impl Callback<'_> {
     }
 
     fn phase(&self) -> &'static str {
-        self.call.map_or("status", transaction::Call::as_str)
+        self.call.map_or("status", <&str>::from)
     }
 
     fn uri(&self) -> Option<Uri> {
@@ -182,6 +182,6 @@ pub fn parse_response(full_response: &Result<FullResponse, TransportError>) -> t
             let content_type = content_type.as_ref().and_then(|value| value.to_str().ok());
             interpret(response.status, content_type, &response.body, *body_end)
         }
-        Err(error) => transaction::CallResult::NoResponse(error.as_str()),
+        Err(error) => transaction::CallResult::NoResponse(error.into_str()),
     }
 }

@@ -84,7 +84,7 @@ impl ParsedBody {
                 }
                 (Some(state), Some(other)) if state != other => {
                     self.unrecognized =
-                        Some(format!("two states, {} and {}", other.as_str(), state.as_str()));
+                        Some(format!("two states, {} and {}", other.into_str(), state.into_str()));
                 }
                 (state, _) => self.state = state,
             }

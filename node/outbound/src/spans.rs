@@ -27,6 +27,6 @@ pub fn trace_response(span: &dyn Span, status: Result<u16, TransportError>) {
                 span.fail(&status.to_string());
             }
         }
-        Err(error) => span.fail(error.as_str()),
+        Err(error) => span.fail(error.into_str()),
     }
 }

@@ -85,7 +85,7 @@ pub(crate) async fn write_control(
     node: NodeId,
     source: CopySource,
 ) -> Result<(), CodedError> {
-    let dir = folder.path().join(Group::Control.as_str()).join("snapshot");
+    let dir = folder.path().join(Group::Control.into_str()).join("snapshot");
     let (mut machine, _view) = MemoryOptions { dir }.build::<Machine>()?;
     machine.change(|_| (state, ()));
     make_sole_member(&mut machine, &mark_at(source.term, source.revision), node).await?;

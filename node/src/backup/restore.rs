@@ -114,7 +114,7 @@ pub(super) async fn init_log(
     applied: AppliedMark,
     node: NodeId,
 ) -> Result<(), CodedError> {
-    let log_dir = folder.path().join(group.as_str()).join("log");
+    let log_dir = folder.path().join(group.into_str()).join("log");
     Rebuild { log_dir, applied }.rebuild(node).await?;
     Ok(())
 }

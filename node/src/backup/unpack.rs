@@ -55,7 +55,7 @@ struct PartWriter {
 
 impl PartWriter {
     fn begin(folder: &Path, part: Part) -> Result<Self, CodedError> {
-        let dir = folder.join(Group::from(part.name).as_str()).join("copies");
+        let dir = folder.join(Group::from(part.name).into_str()).join("copies");
         std::fs::create_dir_all(&dir).map_err(io_error(&dir))?;
         let path = dir.join("restore");
         let file = File::create(&path).map_err(io_error(&path))?;
@@ -110,7 +110,7 @@ impl Unpacked {
         let file = self
             .take(Group::Control)
             .ok_or_else(|| CodedError::new(code::BACKUP_UNUSABLE, "the backup holds no control state"))?;
-        let dir = folder.join(Group::Control.as_str()).join("snapshot");
+        let dir = folder.join(Group::Control.into_str()).join("snapshot");
         let (mut machine, view) = MemoryOptions { dir }.build::<Machine>()?;
         machine.install(file).await.map_err(state_machine_error)?;
         let node = match restore {
@@ -134,7 +134,7 @@ impl Unpacked {
         alone: Option<NodeId>,
     ) -> Result<Option<(Reader, AppliedMark)>, CodedError> {
         let Some(file) = self.take(Group::Messages) else { return Ok(None) };
-        let folder = folder.join(Group::Messages.as_str()).join("db");
+        let folder = folder.join(Group::Messages.into_str()).join("db");
         let feed = Feed::new(alone.unwrap_or_default(), Arc::new(NoSlots));
         let mut machine = sqlite::Options { folder, readers: READ_CONNECTIONS }.open(feed).await?;
         machine.install(file).await.map_err(state_machine_error)?;

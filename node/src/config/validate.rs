@@ -517,7 +517,7 @@ fn check_tls(config: &Config, validator: &mut Validator<'_>) {
         ("rest.tls", rest.mode, "cert_file", &rest.cert_file),
         ("rest.tls", rest.mode, "key_file", &rest.key_file),
     ] {
-        let detail = format!("is needed with {section}.mode = {}", mode.as_str());
+        let detail = format!("is needed with {section}.mode = {}", mode.into_str());
         validator.require(mode == Mode::Off || file.is_some(), &format!("{section}.{name}"), &detail);
     }
     check_tls_files("raft.tls", raft.mode, PortKind::Peers, raft.files(), validator);

@@ -162,7 +162,7 @@ impl Setting for Uuid {
 impl Setting for Mode {
     const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
-        let expected = || format!("must be one of {}", Self::ALL.map(Self::as_str).join(", "));
+        let expected = || format!("must be one of {}", Self::ALL.map(<&str>::from).join(", "));
         raw.text().to_ascii_lowercase().parse().map_err(|()| expected())
     }
 }

@@ -168,7 +168,7 @@ impl DataFolder {
     /// Whether it holds the data of a group.
     #[must_use]
     pub fn has_group(&self, group: Group) -> bool {
-        self.path.join(group.as_str()).is_dir()
+        self.path.join(group.into_str()).is_dir()
     }
 
     /// Deletes the group `control` if the node has no id yet. It is then left from a takeover that was
@@ -180,7 +180,7 @@ impl DataFolder {
         if self.has_member() || !self.has_group(Group::Control) {
             return Ok(());
         }
-        let path = self.path.join(Group::Control.as_str());
+        let path = self.path.join(Group::Control.into_str());
         fs::remove_dir_all(&path).and_then(|()| sync_folder(&self.path)).map_err(|error| {
             CodedError::new(Code::of_io(&error), format!("cannot delete {}", path.display()))
                 .with_source(error)
@@ -340,7 +340,7 @@ fn save(folder: &Path, identity: &Identity) -> Result<(), CodedError> {
 
 /// Whether the hub creates entries of this name in a data folder.
 fn is_hub_entry(name: &str) -> bool {
-    let groups = Group::ALL.map(Group::as_str);
+    let groups = Group::ALL.map(<&str>::from);
     let file = name.trim_start_matches('.').trim_end_matches(".new");
     [
         IDENTITY_FILE,

@@ -37,21 +37,27 @@ pub struct Finding {
 
 impl Finding {
     fn ok(part: &'static str, found: impl Into<String>) -> Self {
-        Self { part, status: CheckStatus::Ok.as_str(), found: found.into(), cure: None, code: None }
+        Self { part, status: CheckStatus::Ok.into_str(), found: found.into(), cure: None, code: None }
     }
 
     /// The part works, but not as well as it should.
     fn degraded(part: &'static str, found: impl Into<String>, cure: impl Into<String>) -> Self {
         let found = found.into();
         let cure = Some(cure.into());
-        Self { part, status: CheckStatus::Degraded.as_str(), found, cure, code: None }
+        Self { part, status: CheckStatus::Degraded.into_str(), found, cure, code: None }
     }
 
     /// A setting that may not do what was intended.
     #[must_use]
     pub fn from_warning(warning: &Problem) -> Self {
         let found = warning.to_string();
-        Self { part: "configuration", status: CheckStatus::Degraded.as_str(), found, cure: None, code: None }
+        Self {
+            part: "configuration",
+            status: CheckStatus::Degraded.into_str(),
+            found,
+            cure: None,
+            code: None,
+        }
     }
 
     /// The part does not work. The catalogue gives the cure for its code.
@@ -60,7 +66,7 @@ impl Finding {
         let explained = CATALOGUE.iter().find(|explanation| explanation.code == code);
         Self {
             part,
-            status: CheckStatus::Failing.as_str(),
+            status: CheckStatus::Failing.into_str(),
             found: found.to_string(),
             cure: explained.map(|explanation| explanation.cure.to_owned()),
             code: Some(code.to_string()),
@@ -76,7 +82,7 @@ impl Finding {
     /// Whether a node could not work like this.
     #[must_use]
     pub fn is_failing(&self) -> bool {
-        self.status == CheckStatus::Failing.as_str()
+        self.status == CheckStatus::Failing.into_str()
     }
 }
 

@@ -184,7 +184,7 @@ async fn salvage(
         (founding.founder, founding.established) = (true, false);
         folder.save(founding)?;
     }
-    let aside = Some(folder.set_group_aside(group.as_str(), now)?);
+    let aside = Some(folder.set_group_aside(group.into_str(), now)?);
     rebuild(folder, group, AppliedMark::default()).rebuild(node).await?;
     Ok(GroupOutcome::Lost { damage, aside })
 }
@@ -195,12 +195,12 @@ enum StateHealth {
 }
 
 fn rebuild(folder: &DataFolder, group: Group, applied: AppliedMark) -> Rebuild {
-    Rebuild { log_dir: folder.path().join(group.as_str()).join("log"), applied }
+    Rebuild { log_dir: folder.path().join(group.into_str()).join("log"), applied }
 }
 
 /// The folder of the message database.
 fn database_folder(folder: &DataFolder) -> PathBuf {
-    folder.path().join(Group::Messages.as_str()).join("db")
+    folder.path().join(Group::Messages.into_str()).join("db")
 }
 
 /// The state of a group: the last log entry that it includes, and what has to be repaired in it. Changes
@@ -208,7 +208,7 @@ fn database_folder(folder: &DataFolder) -> PathBuf {
 async fn read_applied(folder: &DataFolder, group: Group) -> Result<StateHealth, CodedError> {
     match group {
         Group::Control => {
-            let dir = folder.path().join(group.as_str()).join("snapshot");
+            let dir = folder.path().join(group.into_str()).join("snapshot");
             match (MemoryOptions { dir }).build::<Machine>() {
                 Ok((machine, _)) => Ok(StateHealth::Readable(RepairReport {
                     applied: machine.applied(),

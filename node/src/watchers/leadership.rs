@@ -52,7 +52,7 @@ impl LeadershipWatcher {
 
     async fn watch(&self, handle: &GroupHandle) {
         let me = self.transport.node();
-        let group = handle.group.as_str();
+        let group = handle.group.into_str();
         let mut successors = Successors::default();
 
         // Followers compare, too, so that one that is elected while it is impaired hands over at once.
@@ -85,7 +85,7 @@ impl LeadershipWatcher {
         let mut others = BTreeMap::new();
         for node in self.peers.live().into_iter().filter(|node| voters.contains(node)) {
             let troubles = self.peers.troubles(node);
-            if !troubles.iter().any(|trouble| trouble.failing && trouble.check == handle.group.as_str()) {
+            if !troubles.iter().any(|trouble| trouble.failing && trouble.check == handle.group.into_str()) {
                 let is_disk_low = self.transport.headroom().is_low(node);
                 others.insert(node, Impairment::of(&troubles, self.is_draining(node), is_disk_low));
             }

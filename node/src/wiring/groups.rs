@@ -114,7 +114,7 @@ fn breakers(
 
 /// The options that both groups have in common.
 pub(super) fn options(context: &NodeContext, folder: &DataFolder, which: port::Group) -> GroupOptions {
-    let mut options = GroupOptions::new(which.as_str(), folder.path().join(which.as_str()));
+    let mut options = GroupOptions::new(which.into_str(), folder.path().join(which.into_str()));
     options.profile = match context.config.raft.profile {
         RaftProfile::Default => Profile::Default,
         RaftProfile::Fast => Profile::Fast,
@@ -129,7 +129,7 @@ pub(super) fn options(context: &NodeContext, folder: &DataFolder, which: port::G
 /// Stops the node if the group fails.
 pub(super) fn watch_failure<M: StateMachine>(context: &NodeContext, which: port::Group, group: &Group<M>) {
     let group = group.clone();
-    context.tasks.spawn_once(task(which.as_str(), OnCancel::Drop), |_| async move {
+    context.tasks.spawn_once(task(which.into_str(), OnCancel::Drop), |_| async move {
         let failure = group.failed().await;
         Err(CodedError::new(failure.code, failure.reason.to_string()).into())
     });

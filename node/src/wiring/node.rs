@@ -281,7 +281,7 @@ impl Node {
                 live.contains(&node) && (is_ready(node) || !live.into_iter().any(is_ready))
             };
             let transfers = handles.iter().map(|handle| {
-                let name = handle.group.as_str();
+                let name = handle.group.into_str();
                 transfer_leadership(
                     name,
                     &*handle.admin,

@@ -10,7 +10,6 @@ use hub_core::time::ClockSample;
 use hub_node_workers::clock::PeerClocks;
 use hub_node_workers::control_port;
 use hub_raft::Peers;
-use hub_tls::Mode;
 
 /// This node's knowledge of the others, for its ports.
 pub(super) struct TransportPeers(pub(super) Peers);
@@ -42,11 +41,11 @@ impl control_port::Peers for TransportPeers {
     }
 
     fn has_leader(&self, node: NodeId, group: Group) -> bool {
-        self.0.has_leader(node, group.as_str())
+        self.0.has_leader(node, group.into_str())
     }
 
     fn tls(&self, node: NodeId) -> Option<&'static str> {
-        self.0.tls(node).map(Mode::as_str)
+        self.0.tls(node).map(<&str>::from)
     }
 
     fn tls_failure(&self, node: NodeId) -> Option<String> {

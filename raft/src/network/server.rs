@@ -243,7 +243,7 @@ impl Hub for PeerService {
             groups: self.transport.groups().iter().map(|group| group.status()).collect(),
             disk_low: self.transport.headroom.current() > DiskHeadroom::Enough,
             volume: self.transport.headroom.volume(self.transport.node).map(volume),
-            tls: self.transport.tls_mode().as_str().to_owned(),
+            tls: self.transport.tls_mode().into_str().to_owned(),
             leaving: self.transport.leaving.load(Ordering::Relaxed),
             troubles: self.transport.troubles().into_iter().map(trouble).collect(),
             wall_ms: Some(self.transport.clock.wall().as_millis()),

@@ -87,7 +87,7 @@ fn metadata(snapshot: &BreakerSnapshot) -> Value {
     fields.remove("failure_threshold");
     let own = json!({
         "epoch": record.epoch,
-        "mode": record.mode.as_str(),
+        "mode": record.mode.into_str(),
         "mode_until": record.mode_until,
         "actor": record.actor.as_deref(),
         "reason": record.reason.as_deref(),
@@ -130,7 +130,7 @@ impl BreakerProjection for PgBreakerProjection {
         };
         let query = sqlx::query(UPSERT)
             .bind(texts(|snapshot| snapshot.service.to_string()))
-            .bind(texts(|snapshot| snapshot.record.state().as_str().to_owned()))
+            .bind(texts(|snapshot| snapshot.record.state().into_str().to_owned()))
             .bind(ints(|snapshot| snapshot.record.failure_count))
             .bind(times(|snapshot| snapshot.record.last_failure))
             .bind(times(|snapshot| snapshot.record.last_success))

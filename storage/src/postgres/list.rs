@@ -151,7 +151,7 @@ impl ScanSql {
             .with_key("m.correlation_id", &text::escape(id)),
             IndexScan::RareStatus(status) => {
                 Self::new("e.id", " FROM endings e JOIN messages m ON m.id = ANY (ARRAY[e.id]) WHERE true")
-                    .with_key("e.status", status.as_str())
+                    .with_key("e.status", status.into_str())
             }
             IndexScan::DeadLettersOfTarget(target) => Self::new(
                 "e.id",
@@ -212,7 +212,7 @@ fn push_conditions(scan: &IndexScan, filter: &Filter, query: &mut QueryBuilder<P
             IndexScan::RareStatus(_) | IndexScan::DeadLettersOfTarget(_) => "e.status",
             IndexScan::All | IndexScan::Target(_) | IndexScan::Sender(_) | IndexScan::Held => "m.status",
         };
-        query.push(" AND ").push(column).push(" = ").push_bind(status.as_str());
+        query.push(" AND ").push(column).push(" = ").push_bind(status.into_str());
     }
     // No message type contains a control character. So U+0001 can replace U+0000, which PostgreSQL cannot
     // store: it also finds nothing.
@@ -234,7 +234,7 @@ fn push_conditions(scan: &IndexScan, filter: &Filter, query: &mut QueryBuilder<P
         query.push(") OR m.target_service = ANY (").push_bind(services).push("))");
     }
     if let Some(reason) = filter.dead_reason {
-        query.push(" AND m.dead_reason IS NOT DISTINCT FROM ").push_bind(reason.as_str());
+        query.push(" AND m.dead_reason IS NOT DISTINCT FROM ").push_bind(reason.into_str());
     }
     if let Some(error) = filter.error.as_deref().map(text::sanitize) {
         query.push(" AND coalesce(m.error_message, '') = ").push_bind(error.into_owned());

@@ -113,9 +113,9 @@ fn settle_query(
 /// The final state of a message after this outcome, and its reason; `None` if the message stays open.
 fn final_state(outcome: &SettleOutcome) -> Option<(&'static str, Option<&'static str>)> {
     match outcome {
-        SettleOutcome::Delivered => Some((Status::Delivered.as_str(), None)),
-        SettleOutcome::Dead(reason) => Some((Status::DeadLetter.as_str(), Some(reason.as_str()))),
-        SettleOutcome::Expired => Some((Status::Expired.as_str(), None)),
+        SettleOutcome::Delivered => Some((Status::Delivered.into_str(), None)),
+        SettleOutcome::Dead(reason) => Some((Status::DeadLetter.into_str(), Some(reason.into_str()))),
+        SettleOutcome::Expired => Some((Status::Expired.into_str(), None)),
         SettleOutcome::RetryAt { .. } | SettleOutcome::Released | SettleOutcome::Extend { .. } => None,
     }
 }

@@ -123,7 +123,7 @@ async fn expire_messages(
 fn read_dead_letter_notice(row: &PgRow) -> Result<Option<DeadLetterNotice>, PgError> {
     let reason = match row::get::<Option<&str>>(row, "reason")? {
         None => return Ok(None),
-        Some(text) if text == DeadReason::NoTarget.as_str() => DeadReason::NoTarget,
+        Some(text) if text == DeadReason::NoTarget.into_str() => DeadReason::NoTarget,
         Some(_) => DeadReason::TooOld,
     };
     Ok(Some(DeadLetterNotice {

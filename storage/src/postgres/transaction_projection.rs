@@ -112,7 +112,7 @@ fn participant(branch: &Branch) -> Value {
         "service": branch.participant.service,
         "path": branch.participant.path.as_deref().map(text::sanitize),
         "vote": vote,
-        "state": branch.end.as_str(),
+        "state": branch.end.into_str(),
         "note": note,
     })
 }
@@ -140,11 +140,11 @@ fn insert(transactions: &[Arc<Transaction>]) -> Query<'_, Postgres, PgArguments>
     let odd: Vec<bool> = metadata.iter().map(|text| text::may_be_invalid_jsonb(text)).collect();
     sqlx::query(UPSERT)
         .bind(transactions.iter().map(|record| record.id.0).collect::<Vec<Uuid>>())
-        .bind(transactions.iter().map(|record| record.status().as_str()).collect::<Vec<_>>())
+        .bind(transactions.iter().map(|record| record.status().into_str()).collect::<Vec<_>>())
         .bind(texts(|record| record.branches.iter().map(participant).collect::<Value>().to_string()))
         .bind(texts(|record| json!(record.messages).to_string()))
-        .bind(words(|decision| decision.outcome.as_str()))
-        .bind(words(|decision| decision.reason.as_str()))
+        .bind(words(|decision| decision.outcome.into_str()))
+        .bind(words(|decision| decision.reason.into_str()))
         .bind(times(|record| Some(record.created_at)))
         .bind(times(Transaction::expires_at))
         .bind(times(|record| record.decision().map(|decision| decision.at)))

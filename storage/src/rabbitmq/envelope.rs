@@ -108,7 +108,7 @@ impl Payload {
                 properties.with_type(DELIVERY_TYPE.into()).with_priority(priority.get())
             }
             Self::DeadLetter(DeadLetterNotice { id, reason, target: _ }) => {
-                properties.with_type(reason.as_str().into()).with_message_id(id.to_string().into())
+                properties.with_type(reason.into_str().into()).with_message_id(id.to_string().into())
             }
         }
     }
@@ -121,7 +121,7 @@ impl Payload {
                 format!(r#"{{"target":"{target}","ids":[{}]}}"#, ids.join(","))
             }
             Self::DeadLetter(DeadLetterNotice { id, target, reason }) => {
-                format!(r#"{{"id":"{id}","target":"{target}","reason":"{}"}}"#, reason.as_str())
+                format!(r#"{{"id":"{id}","target":"{target}","reason":"{}"}}"#, reason.into_str())
             }
         }
     }

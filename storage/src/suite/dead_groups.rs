@@ -98,7 +98,7 @@ pub(super) async fn groups_by_cause(harness: &Harness) -> CaseResult {
     let message_type = harness.get(discarded).await?.message.message_type;
     let group = |target: &ServiceName, reason: DeadReason, error: Option<&str>, of: &[usize]| DeadGroup {
         target: target.clone(),
-        reason: reason.as_str().into(),
+        reason: reason.into_str().into(),
         error: error.map(Arc::from),
         message_type: message_type.clone(),
         target_reason: None,

@@ -1,13 +1,9 @@
 //! An embedded store without other nodes.
 
-#[allow(clippy::allow_attributes, dead_code, unreachable_pub, reason = "each crate uses a part of it")]
-mod replicator;
-
 use std::sync::Arc;
 
 use hub_core::port::{Clock, NoReplicas, Replicator};
 
-pub use self::replicator::LocalReplicator;
 use super::SequentialIds;
 use crate::sqlite::{Command, Feed, Reader, Reply, StorePorts};
 

@@ -26,6 +26,7 @@ mod order;
 mod postgres_clock;
 mod probe;
 pub mod projections;
+mod replicator;
 mod retention;
 mod schedule;
 mod settle;
@@ -46,8 +47,9 @@ use hub_core::port::{
     StoreError, TransactionStore,
 };
 use hub_core::time::Timestamp;
-pub use local::{LocalReplicator, store_ports};
+pub use local::store_ports;
 pub use postgres_clock::{INSTALL_MANUAL_CLOCK, database_clock_hook, make_partitions};
+pub use replicator::{FakeLog, FakeReplicator, Fault, LocalReplicator, MachineLog, ProposeCall, Written};
 
 use crate::ScheduledLimit;
 

@@ -422,7 +422,7 @@ async fn keeps_nothing_that_may_change(nodes: &Nodes) -> CaseResult {
         }
         let record = record(number, status)?;
         nodes.first.put_finished(&record, Duration::from_secs(600)).await?;
-        ensure_eq!(nodes.first.get_finished(record.message.id).await?, None, status.as_str());
+        ensure_eq!(nodes.first.get_finished(record.message.id).await?, None, status.into_str());
     }
     let short = record(99, Status::Delivered)?;
     nodes.first.put_finished(&short, Duration::from_millis(50)).await?;

@@ -59,7 +59,7 @@ pub(super) async fn buries_the_old(harness: &Harness) -> CaseResult {
     }
     ensure_eq!(buried, 2, "buried");
     let dead: Vec<_> =
-        dead.iter().map(|(target, reason, count)| (target.as_str(), reason.as_str(), *count)).collect();
+        dead.iter().map(|(target, reason, count)| (target.as_str(), reason.into_str(), *count)).collect();
     ensure_eq!(dead, [("here", "too_old", 1), ("gone", "no_target", 1)], "by target and reason");
     for (id, reason) in [(old, "too_old"), (lost, "no_target")] {
         let record = harness.get(id).await?;

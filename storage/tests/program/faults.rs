@@ -1,10 +1,6 @@
 //! Tests of the store when proposals fail, answers are lost and leadership moves: nothing is done twice,
 //! nothing is reported as done that was not, and no message waits for the end of an unused lease.
 
-#[path = "../../../storage/src/suite/local/replicator.rs"]
-#[allow(warnings, clippy::all, clippy::pedantic, reason = "each crate uses a part of it")]
-mod replicator;
-
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -24,13 +20,12 @@ use hub_storage::sqlite::{
     Command, DiskLimit, Feed, Options, Reply, SqliteMachine, Store, StoreOptions, StorePorts,
 };
 use hub_storage::suite::{
-    ManualClock, TestSlots, check_every_field, full_message, plain_message, store_ports,
+    Fault, LocalReplicator, ManualClock, ProposeCall, TestSlots, check_every_field, full_message,
+    plain_message, store_ports,
 };
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
-
-use self::replicator::{Fault, LocalReplicator, ProposeCall};
 
 const ME: NodeId = NodeId(1);
 const LEASE: Duration = Duration::from_secs(20);

@@ -28,11 +28,6 @@ impl Mode {
     /// All of them, weakest first.
     pub const ALL: [Self; 3] = [Self::Off, Self::Allow, Self::Require];
 
-    #[deprecated]
-    pub const fn as_str(self) -> &'static str {
-        self.into_str()
-    }
-
     /// Whether the port serves such a connection.
     #[must_use]
     pub const fn accepts(self, protocol: WireProtocol) -> bool {

@@ -19,8 +19,6 @@ pub enum WindowStatus {
     Unused,
     /// Unknown: the node did not answer in time.
     Unreachable,
-    /// Unknown: the node runs a version that cannot report it.
-    Unsaid,
 }
 
 /// One node's view of the target, from its own calls. A node stops sending as soon as it calls the target
@@ -64,7 +62,7 @@ pub struct RestView {
 
 impl RestView {
     fn new((instance, cooldown): &(InstanceId, Cooldown)) -> Self {
-        Self { instance: instance.to_string(), until: cooldown.until, reason: cooldown.cause.as_str() }
+        Self { instance: instance.to_string(), until: cooldown.until, reason: cooldown.cause.into_str() }
     }
 }
 
@@ -74,7 +72,6 @@ impl WindowView {
             PeerWindow::Reported(live) => (WindowStatus::Seen, Some(live)),
             PeerWindow::Unused => (WindowStatus::Unused, None),
             PeerWindow::Unreachable => (WindowStatus::Unreachable, None),
-            PeerWindow::Unsupported => (WindowStatus::Unsaid, None),
         };
         Self {
             node_id: node.0,

@@ -115,9 +115,9 @@ pub(super) async fn transfer(
         let done = hub.with_deadline(deadline, hub.cluster.transfer(group, to, deadline)).await;
         Ok(done.unwrap_or_else(unfinished)?)
     };
-    let leader = change.audited(&hub, "cluster.transfer_leader", group.as_str(), work).await?;
+    let leader = change.audited(&hub, "cluster.transfer_leader", group.into_str(), work).await?;
     change.log_change();
-    Ok(Json(TransferView { group: group.as_str().to_owned(), leader: leader.0 }))
+    Ok(Json(TransferView { group: group.into_str().to_owned(), leader: leader.0 }))
 }
 
 /// Remove a node

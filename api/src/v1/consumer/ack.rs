@@ -215,7 +215,7 @@ fn ack_view(id: MessageId, outcome: AckOutcome) -> Result<LeaseView, Problem> {
         AckOutcome::Delivered | AckOutcome::Repeated => Ok(LeaseView::new(id, Status::Delivered)),
         AckOutcome::Conflict(status) if status.is_open() => {
             let detail = format!("the message is {status}, and nobody has received it yet");
-            Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_status(status.as_str()))
+            Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_status(status.into_str()))
         }
         AckOutcome::Conflict(status) => Err(conflict(id, status, "acknowledged")),
         AckOutcome::NotFound => Err(no_message()),

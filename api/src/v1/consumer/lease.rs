@@ -231,9 +231,9 @@ fn find_lease(id: MessageId, summary: &Summary, attempt: u32) -> Result<Consumer
         }
         Err(LeaseRefusal::Lost(status)) if attempt > summary.attempt => {
             let detail = format!("attempt {attempt} has not begun: send the `attempt` that you received");
-            Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id).message_status(status.as_str()))
+            Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id).message_status(status.into_str()))
         }
-        Err(LeaseRefusal::Lost(status)) => Err(lease_lost(id, attempt).message_status(status.as_str())),
+        Err(LeaseRefusal::Lost(status)) => Err(lease_lost(id, attempt).message_status(status.into_str())),
     }
 }
 

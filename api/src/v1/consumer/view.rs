@@ -36,7 +36,7 @@ impl LeaseView {
     pub(super) const fn new(id: MessageId, status: Status) -> Self {
         Self {
             id,
-            status: status.as_str(),
+            status: status.into_str(),
             retry_at: None,
             lease_until: None,
             saga_cause: None,

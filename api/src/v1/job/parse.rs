@@ -68,7 +68,7 @@ fn selector(filter: JobFilter, out_of_order: Option<OutOfOrder>) -> Selector {
         sender: filter.sender,
         message_type: filter.message_type.map(Arc::from),
         tenant: filter.tenant.map(Arc::from),
-        status: Status::ALL.into_iter().find(|status| filter.status.as_deref() == Some(status.as_str())),
+        status: Status::ALL.into_iter().find(|status| filter.status.as_deref() == Some(status.into_str())),
         reason: filter.reason.map(Arc::from),
         error_contains: filter.error_contains.map(Arc::from),
         error: filter.error.as_deref().map(exact_cause),

@@ -87,7 +87,7 @@ pub(crate) async fn find_matches(hub: &Hub, state: &State, spec: &JobSpec) -> Re
             }
 
             let group = excluded.entry(exclusion).or_insert_with(|| JobExclusion {
-                reason: exclusion.as_str(),
+                reason: exclusion.into_str(),
                 explanation: exclusion.describe(),
                 count: 0,
                 ids: Vec::new(),

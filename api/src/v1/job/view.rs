@@ -24,7 +24,7 @@ fn filter_view(spec: &JobSpec) -> JobFilter {
         sender: selector.sender.clone(),
         message_type: selector.message_type.as_deref().map(String::from),
         tenant: selector.tenant.as_deref().map(String::from),
-        status: selector.status.map(|status| status.as_str().to_owned()),
+        status: selector.status.map(|status| status.into_str().to_owned()),
         reason: selector.reason.as_deref().map(String::from),
         error_contains: selector.error_contains.as_deref().map(String::from),
         error: selector.error.as_deref().map(or_none),
@@ -131,11 +131,11 @@ impl From<&Job> for JobView {
     fn from(job: &Job) -> Self {
         Self {
             id: job.id.0,
-            action: job.spec.action.as_str(),
+            action: job.spec.action.into_str(),
             filter: filter_view(&job.spec),
             subscriber: job.spec.selector.subscriber.as_ref().map(ToString::to_string),
             rate_per_second: job.spec.per_second,
-            status: job.status().as_str(),
+            status: job.status().into_str(),
             waiting_for: job.waits_for.as_ref().map(ToString::to_string),
             matched: job.matched,
             done: job.counts.done,

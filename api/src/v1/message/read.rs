@@ -293,7 +293,7 @@ async fn held_back_by(hub: &Hub, record: &mut Record) -> Option<&'static str> {
     }
     let rest = ejected_instances(hub, &record.message.target).await.whole?;
     delay_until(record, rest.until);
-    Some(rest.cause.as_str())
+    Some(rest.cause.into_str())
 }
 
 /// Whether the message should have been sent by now. Only then are the other nodes asked about it.
@@ -450,7 +450,7 @@ async fn delivering_conflict(hub: &Hub, id: MessageId, deadline: Instant) -> Pro
             );
             Problem::new(code::MESSAGE_CONFLICT, detail)
                 .message_id(id)
-                .message_status(summary.status.as_str())
+                .message_status(summary.status.into_str())
         }
         _ => conflict(id, Status::Delivering, "cancelled"),
     }
@@ -459,11 +459,11 @@ async fn delivering_conflict(hub: &Hub, id: MessageId, deadline: Instant) -> Pro
 /// The problem for a message whose state does not allow the action.
 pub(crate) fn conflict(id: MessageId, status: Status, what: &str) -> Problem {
     let detail = match status {
-        status if status.as_str() == what => format!("the message is already {what}"),
+        status if status.into_str() == what => format!("the message is already {what}"),
         Status::DeadLetter => {
             format!("the message is a dead letter and cannot be {what}: replay or discard it")
         }
         status => format!("the message is {status} and cannot be {what}"),
     };
-    Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id).message_status(status.as_str())
+    Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id).message_status(status.into_str())
 }

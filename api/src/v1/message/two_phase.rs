@@ -112,7 +112,7 @@ async fn apply_decision(
             let detail = "this copy waits until its subscriber has the earlier publications: stop the backfill to release it";
             return Err(Problem::new(code::MESSAGE_CONFLICT, detail)
                 .message_id(id)
-                .message_status(Status::Held.as_str()));
+                .message_status(Status::Held.into_str()));
         }
 
         let status =
@@ -138,7 +138,7 @@ async fn end_hold(hub: &Hub, caller: &Caller, id: MessageId, end: HoldResolution
             let detail = format!("transaction {transaction} decides about this message");
             return Err(Problem::new(code::MESSAGE_CONFLICT, detail)
                 .message_id(id)
-                .message_status(Status::Held.as_str()));
+                .message_status(Status::Held.into_str()));
         }
         caller.require(Scope::MessagesAdmin)?;
     }

@@ -248,7 +248,7 @@ fn dead_letter_advice(record: &Record, now: Timestamp) -> WaitingFor {
 pub(super) fn needs_correction(record: &Record) -> bool {
     record.status == Status::DeadLetter
         && record.message.saga_id().is_none()
-        && record.dead_reason.as_deref() == Some(DeadReason::Rejected.as_str())
+        && record.dead_reason.as_deref() == Some(DeadReason::Rejected.into_str())
         && last_unreadable(record) != Some(Unreadable::Type)
 }
 

@@ -195,7 +195,7 @@ fn cluster_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
         let voters = state.voters.len();
         let explanation = format!(
             "{} has no leader: nothing can be written until a majority of its {voters} nodes answers",
-            group.as_str()
+            group.into_str()
         );
         found.push(Finding::new("no_leader", Severity::Critical, explanation, status));
     }

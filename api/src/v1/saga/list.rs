@@ -71,7 +71,7 @@ impl SagaFilter {
     fn matches(&self, caller: &Caller, saga: &Saga) -> bool {
         let has_status = match self.status.as_deref() {
             Some(ENDED) => saga.ended_at().is_some(),
-            Some(status) => status == saga.status().as_str(),
+            Some(status) => status == saga.status().into_str(),
             None => true,
         };
         let idempotency_key = saga.definition.idempotency_key.as_ref().map(|(key, _)| &**key);

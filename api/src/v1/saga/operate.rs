@@ -217,7 +217,7 @@ pub(super) async fn withdraw(hub: &Hub, id: MessageId) -> Result<Option<Status>,
         CancelOutcome::Conflict(status) if status.is_final() => Ok(Some(status)),
         CancelOutcome::Conflict(status) => {
             let detail = "the saga's message is being delivered: try again when that attempt has ended";
-            Err(Problem::new(code::SAGA_CONFLICT, detail).message_id(id).message_status(status.as_str()))
+            Err(Problem::new(code::SAGA_CONFLICT, detail).message_id(id).message_status(status.into_str()))
         }
     }
 }

@@ -251,7 +251,7 @@ impl<'a> From<&'a Saga> for SagaItem<'a> {
             saga.step().map(|step| (step.name.as_str(), step.target.as_str())).unwrap_or_default();
         Self {
             id: saga.id,
-            status: saga.status().as_str(),
+            status: saga.status().into_str(),
             owner: &saga.definition.owner,
             idempotency_key: saga.definition.idempotency_key.as_ref().map(|(key, _)| &**key),
             sender_service: saga.definition.sender().map_or("", ServiceName::as_str),
@@ -281,7 +281,7 @@ impl<'a> SagaView<'a> {
         let steps = saga.definition.steps.iter().enumerate();
         Ok(Self {
             id: saga.id,
-            status: saga.status().as_str(),
+            status: saga.status().into_str(),
             owner: &saga.definition.owner,
             idempotency_key: saga.definition.idempotency_key.as_ref().map(|(key, _)| &**key),
             sender_service: saga.definition.sender().map_or("", ServiceName::as_str),
@@ -326,7 +326,7 @@ fn step_view<'a>(
             message_type: &template.message_type,
             content: shown(Some(&template.content))?,
             created_at: one.message.time(),
-            outcome: one.report.as_ref().map(|report| report.outcome.as_str()),
+            outcome: one.report.as_ref().map(|report| report.outcome.into_str()),
             reply: shown(one.reply())?,
             error_message: one.report.as_ref().and_then(|report| report.error.as_deref()),
             resolution: one.resolution.as_ref().map(|resolution| SagaResolutionView {
@@ -375,7 +375,7 @@ fn wait_view(saga: &Saga, index: usize, timeout_seconds: u32) -> SagaWaitView {
 
 fn step_status(saga: &Saga, index: usize) -> &'static str {
     if index == saga.current.step && saga.ended_at().is_none() {
-        return if saga.is_waiting() { "waiting" } else { saga.status().as_str() };
+        return if saga.is_waiting() { "waiting" } else { saga.status().into_str() };
     }
     let last = |phase| saga.moves().rfind(|one| one.step == index && one.phase == phase);
     let is_rejected = |one: &Move| {
@@ -471,7 +471,7 @@ fn waiting_for(saga: &Saga, step: &Step, state: &State, now: Timestamp) -> Waiti
         .unwrap_or_else(|| {
             answer(format!(
                 "{service} has not finished the {} of \"{name}\" yet",
-                saga.current.phase.as_str()
+                saga.current.phase.into_str()
             ))
         })
 }

@@ -241,8 +241,8 @@ fn view<'a>(
         every_seconds,
         message: ScheduleMessage::new(message, *is_publication, shows_contents)?,
         contents_hidden: !shows_contents,
-        overlap: overlap.as_str(),
-        catch_up: catch_up.as_str(),
+        overlap: overlap.into_str(),
+        catch_up: catch_up.into_str(),
         enabled: schedule.enabled,
         disabled_by_operator: !schedule.enabled
             && values.owner_of(&ScheduleField::Enabled) > Some(Owner::Registration),
@@ -257,7 +257,7 @@ fn view<'a>(
         }),
         last_skip: schedule.last_skip.map(|skip| ScheduleSkipView {
             scheduled_at: timing.format(skip.date),
-            reason: skip.reason.as_str(),
+            reason: skip.reason.into_str(),
         }),
         warnings: timing.warnings(),
     })
@@ -273,8 +273,8 @@ fn values_view(caller: &Caller, values: &ScheduleValues) -> Result<Box<RawValue>
         time_zone,
         every_seconds,
         message: message.transpose()?,
-        overlap: values.overlap.map(|overlap| overlap.as_str()),
-        catch_up: values.catch_up.map(|catch_up| catch_up.as_str()),
+        overlap: values.overlap.map(|overlap| overlap.into_str()),
+        catch_up: values.catch_up.map(|catch_up| catch_up.into_str()),
         enabled: values.enabled,
     };
     to_raw_value(&view).map_err(|error| Problem::internal().with_cause(error.to_string()))

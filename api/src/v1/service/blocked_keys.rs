@@ -66,7 +66,7 @@ impl BlockedKeyView {
         Self {
             ordering_key: key,
             head,
-            cause: cause.as_str(),
+            cause: cause.into_str(),
             attempt,
             since: now.minus(blocked_for),
             until,

@@ -82,7 +82,7 @@ pub(super) fn instance_health(instance: &Instance, service: &Service, state: &co
 
 pub(super) fn pause_view(pause: &Pause) -> ServicePause {
     ServicePause {
-        reason: pause.cause.as_str().into(),
+        reason: pause.cause.into_str().into(),
         by: pause.by.to_string(),
         comment: pause.comment.as_deref().map(str::to_owned),
         since: pause.since,
@@ -157,7 +157,7 @@ pub struct InstanceRest {
 
 impl From<&Cooldown> for InstanceRest {
     fn from(cooldown: &Cooldown) -> Self {
-        Self { until: cooldown.until, reason: cooldown.cause.as_str() }
+        Self { until: cooldown.until, reason: cooldown.cause.into_str() }
     }
 }
 
@@ -267,7 +267,7 @@ impl From<(&Service, &control::State)> for HealthSummary {
             protected: service.is_protected(),
             paused: service.paused,
             pause: service.pause.as_ref().map(pause_view),
-            mode: service.delivery.mode.as_str(),
+            mode: service.delivery.mode.into_str(),
             checked: service.health_check.kind != CheckKind::None,
             available: if fails_unchecked(service, state) { 0 } else { service.deliverable().count() },
             total: service.instances.len(),

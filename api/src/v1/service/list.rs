@@ -86,7 +86,12 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     let show = |service: &Service, state: &control::State| service_view(service, state, &caller.0);
     let (control_read, items, next_cursor) = page(&hub, &caller, params, show).await?;
-    let page = ServicePage { items, default_max_concurrency: hub.default_max_concurrency(), next_cursor };
+    let page = ServicePage {
+        items,
+        default_max_concurrency: hub.default_max_concurrency(),
+        records_owners: true,
+        next_cursor,
+    };
     Ok(control_read.respond(&hub, Json(page)))
 }
 

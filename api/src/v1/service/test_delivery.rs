@@ -64,7 +64,7 @@ pub(super) async fn test(
     if !service.is_pushed() {
         let detail = format!(
             "{name} has the mode `{}`, so there is no instance to test",
-            service.delivery.mode.as_str()
+            service.delivery.mode.into_str()
         );
         return Err(Problem::new(code::WRONG_MODE, detail));
     }

@@ -30,32 +30,32 @@ pub(super) fn service_view(service: &Service, state: &control::State, caller: &P
     let shows_values = headers::may_see(caller, &service.name);
     let weights = |instance: &Instance| {
         let by_owner = service.owners.iter().flat_map(|owned| &owned.weights.by_owner);
-        by_owner.filter_map(|(owner, own)| Some((owner.as_str().into(), *own.get(&instance.id)?))).collect()
+        by_owner.filter_map(|(owner, own)| Some((owner.into_str().into(), *own.get(&instance.id)?))).collect()
     };
     let instance = |instance: &Instance| InstanceView {
         id: instance.id.to_string(),
         url: instance.url.to_string(),
         weight: instance.weight,
         weights: weights(instance),
-        health: instance_health(instance, service, state).as_str().into(),
+        health: instance_health(instance, service, state).into_str().into(),
         maintenance: instance.maintenance,
         health_since: health_since(instance, service, state),
         registered_at: instance.registered_at,
     };
     let owners = service.owners.iter().flat_map(|owned| owned.settings.owners());
-    let owners = owners.map(|(setting, owner)| (setting.to_string(), owner.as_str().into()));
+    let owners = owners.map(|(setting, owner)| (setting.to_string(), owner.into_str().into()));
 
     ServiceView {
         name: service.name.to_string(),
         version: service.version.as_deref().map(str::to_owned),
         label: service.label.as_deref().map(str::to_owned),
-        status: service_status(service, state).as_str().into(),
+        status: service_status(service, state).into_str().into(),
         paused: service.paused,
         pause: service.pause.as_ref().map(pause_view),
         protected: service.is_protected(),
         instances: service.instances.values().map(instance).collect(),
         delivery: DeliveryView {
-            mode: delivery.mode.as_str().into(),
+            mode: delivery.mode.into_str().into(),
             path: delivery.path.to_string(),
             timeout_ms: delivery.timeout_ms,
             max_concurrency: delivery.max_concurrency,
@@ -64,9 +64,9 @@ pub(super) fn service_view(service: &Service, state: &control::State, caller: &P
             max_age_s: delivery.max_age_s,
             rate_per_second: delivery.rate_per_second,
             tenant_concurrency: delivery.tenant_concurrency,
-            idempotency_key: delivery.idempotency_key.as_str().into(),
-            body: delivery.body.as_str().into(),
-            ordering: delivery.ordering.as_str().into(),
+            idempotency_key: delivery.idempotency_key.into_str().into(),
+            body: delivery.body.into_str().into(),
+            ordering: delivery.ordering.into_str().into(),
         },
         retry: RetryView {
             base_ms: retry.base_ms,
@@ -76,7 +76,7 @@ pub(super) fn service_view(service: &Service, state: &control::State, caller: &P
             never_on: retry.never_on.clone(),
         },
         health_check: HealthCheckView {
-            kind: HealthCheckKind::from(check.kind).as_str().into(),
+            kind: HealthCheckKind::from(check.kind).into_str().into(),
             path: check.path.to_string(),
             interval_s: check.interval_s,
             timeout_s: check.timeout_s,

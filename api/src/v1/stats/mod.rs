@@ -58,7 +58,7 @@ fn choice<T: Copy, const COUNT: usize>(params: &mut Params, name: &str, choices:
 }
 
 fn range(params: &mut Params) -> Range {
-    choice(params, "range", Range::ALL.map(|range| (range.as_str(), range)))
+    choice(params, "range", Range::ALL.map(|range| (range.into_str(), range)))
 }
 
 /// Show the traffic

@@ -173,7 +173,7 @@ impl Snapshot {
 
         ServiceStats {
             name: name.clone(),
-            mode: service.map(|service| service.delivery.mode.as_str()),
+            mode: service.map(|service| service.delivery.mode.into_str()),
             status: service.map(|service| service_status(service, &self.state)),
             checked: service.is_some_and(|service| service.health_check.kind != CheckKind::None),
             paused: service.is_some_and(|service| service.paused),

@@ -94,7 +94,7 @@ pub(super) fn view(state: &State, topic: &ServiceName, subscriber: &ServiceName)
     Some(BackfillView {
         job: job.id.0,
         since: job.spec.selector.after?,
-        status: job.status().as_str().to_owned(),
+        status: job.status().into_str().to_owned(),
         matched: job.matched,
         done: job.counts.done,
         skipped: job.counts.skipped,

@@ -11,7 +11,7 @@ use hub_core::access::Scope;
 use hub_core::control::{self, Reply, SubscriptionUpdate};
 use hub_core::port::SubscriptionId;
 use hub_core::topic::Subscription;
-use hub_types::topic::{SubscribeInput, SubscriptionView};
+use hub_types::topic::{SubscriptionInput, SubscriptionView};
 
 use super::read::subscription_view;
 use super::subscription_input::{self as input, FilterUpdate, SubscriptionPatch};
@@ -50,7 +50,7 @@ const MAX_BODY_BYTES: usize = 1_536 << 10;
         ReasonHeader,
         IdempotencyKeyHeader,
     ),
-    request_body = Option<SubscribeInput>,
+    request_body = Option<SubscriptionInput>,
     responses(
         (status = 201, description = "Subscribed.", body = SubscriptionView),
         (status = 200, description = "It was subscribed already; or a dry run.", body = SubscriptionView),

@@ -125,7 +125,7 @@ impl SplitView {
                 return None;
             };
             let participant = &branch.participant;
-            let state = branch.end.as_str();
+            let state = branch.end.into_str();
             let note = Arc::clone(note);
             Some(Self { branch: participant.id.clone(), service: participant.service.clone(), state, note })
         };
@@ -262,7 +262,7 @@ impl From<&Branch> for BranchView {
             read_only: participant.read_only,
             metadata: participant.metadata.as_deref().and_then(|text| serde_json::from_str(text).ok()),
             vote: branch.vote.as_ref().map(vote),
-            state: branch.end.as_str(),
+            state: branch.end.into_str(),
             note: note.cloned(),
             resolved_by: resolved_by.cloned(),
             waiting_for: None,

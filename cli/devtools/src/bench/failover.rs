@@ -8,7 +8,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hyper::header::HeaderValue;
 use hyper::{Method, Uri};
-use message_hub_client::source;
+use message_hub_client::{Group, source};
 use serde::Serialize;
 
 use super::harness::SENDER;
@@ -53,7 +53,7 @@ pub struct FailoverReport {
     /// What was written: `registrations` or `messages`.
     pub writes: &'static str,
     /// The group whose leader was killed.
-    pub group: &'static str,
+    pub group: Group,
     /// How many nodes.
     pub nodes: usize,
     /// How often the leader was killed.
@@ -115,11 +115,11 @@ pub async fn run(
     options: &FailoverOptions,
     progress: &dyn Fn(&str),
 ) -> Result<FailoverReport, Error> {
-    let in_database = !harness.view().await?.groups.contains_key("messages");
+    let in_database = harness.view().await?.groups.messages.is_none();
     let (group, watched) = match (options.control, in_database) {
-        (true, _) => ("control", Duration::ZERO),
-        (false, true) => ("control", OBSERVATION_WINDOW),
-        (false, false) => ("messages", Duration::ZERO),
+        (true, _) => (Group::Control, Duration::ZERO),
+        (false, true) => (Group::Control, OBSERVATION_WINDOW),
+        (false, false) => (Group::Messages, Duration::ZERO),
     };
     let nodes = harness.nodes();
     let mut probe = Prober::new(harness, options.control)?;
@@ -176,8 +176,8 @@ pub async fn run(
 }
 
 /// The position of the node that leads a group.
-pub async fn leader(harness: &mut Harness, group: &str) -> Result<usize, Error> {
-    let leader = harness.view().await?.leader(group);
+pub async fn leader(harness: &mut Harness, group: Group) -> Result<usize, Error> {
+    let leader = harness.view().await?.groups.get(group).and_then(|group| group.leader);
     let leader = leader.and_then(|id| harness.own_cluster().ok()?.position(id));
     leader.ok_or_else(|| Error::Timeout(format!("{group} has no leader")))
 }

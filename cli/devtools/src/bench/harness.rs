@@ -342,11 +342,11 @@ impl Harness {
             let id = self.cluster.as_ref().and_then(|cluster| cluster.node_id(position));
             let leads = view
                 .iter()
-                .flat_map(|view| &view.groups)
+                .flat_map(|view| view.groups.iter())
                 .filter(|(_, group)| id.is_some() && group.leader == id);
             NodeUsage {
                 node: position + 1,
-                leads: leads.map(|(name, _)| name.clone()).collect(),
+                leads: leads.map(|(name, _)| name.to_string()).collect(),
                 cpu_s: (now.cpu_s - before.cpu_s).max(0.0),
                 rss_bytes: now.rss_bytes,
                 written_bytes: now.written_bytes.saturating_sub(before.written_bytes),

@@ -20,9 +20,6 @@ use super::report::{format_load, format_quantiles};
 use super::steady::{REQUEST_TIMEOUT, failure_reason};
 use super::{Connection, Error, FileSystem, Harness, IdempotencyKeys, Load, LoadClient, NodeUsage};
 
-/// The group whose log holds the transactions.
-const GROUP: &str = "control";
-
 /// How transactions are measured. Each target of the harness is a branch of each of them.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionsOptions {
@@ -146,8 +143,7 @@ pub async fn run(
     let seconds = outcome.elapsed.as_secs_f64().max(f64::EPSILON);
     progress("waiting for the last participants");
     let agreement = harness.branches().wait_settled(branch_count(harness), options.idle_timeout).await;
-    let entries =
-        entries_before.zip(last_log_index(harness).await?).map(|(before, now)| now.saturating_sub(before));
+    let entries = last_log_index(harness).await?.saturating_sub(entries_before);
     let node_usage = harness.used_since(&before).await;
     let written: u64 = node_usage.iter().map(|usage| usage.written_bytes).sum();
     let per_transaction = |sum: u64| (outcome.units > 0).then(|| sum as f64 / outcome.units as f64);
@@ -162,7 +158,7 @@ pub async fn run(
         committed_per_s: outcome.units as f64 / seconds,
         call: outcome.latency,
         overhead,
-        entries_per_transaction: entries.and_then(per_transaction),
+        entries_per_transaction: per_transaction(entries),
         committed: agreement.committed,
         lost: agreement.lost,
         half_done: agreement.half_done,
@@ -180,8 +176,8 @@ fn branch_count(harness: &Harness) -> u32 {
 }
 
 /// The index of the last entry in the log of the control group.
-async fn last_log_index(harness: &Harness) -> Result<Option<u64>, Error> {
-    Ok(harness.view().await?.groups.get(GROUP).and_then(|group| group.last_log_index))
+async fn last_log_index(harness: &Harness) -> Result<u64, Error> {
+    Ok(harness.view().await?.groups.control.last_log_index)
 }
 
 fn clients(

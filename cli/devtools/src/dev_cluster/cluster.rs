@@ -368,7 +368,7 @@ async fn check_complete(client: &Client, urls: &[Url]) -> Result<Result<Vec<u64>
     for url in urls {
         let node = client.only(url.clone()).within(Duration::from_secs(2));
         let view: ClusterView = node.send(Call::get("/api/v1/cluster")).await?.json()?;
-        for (name, group) in &view.groups {
+        for (name, group) in view.groups.iter() {
             if group.leader.is_none() {
                 return Ok(Err(format!("{url}: group {name} has no leader")));
             }

@@ -51,7 +51,7 @@ impl Branch<'_> {
         }
         let hint = match (&response, expected) {
             (CallResult::Response { status: 401 | 403, .. }, _) => self.coordinator.signature_hint(),
-            (CallResult::NoResponse(class), _) if *class == TransportError::Broken.as_str() => {
+            (CallResult::NoResponse(class), _) if *class == TransportError::Broken.into_str() => {
                 self.coordinator.signature_hint()
             }
             (CallResult::Response { state: Some(BranchState::ReadOnly), .. }, Expected::Yes) => {
@@ -68,7 +68,7 @@ impl Branch<'_> {
             _ => "",
         };
         let wanted = expected.describe(&response, call);
-        Err(format!("{} was answered with {}, not with {wanted}{hint}", call.as_str(), describe(&response)))
+        Err(format!("{} was answered with {}, not with {wanted}{hint}", call.into_str(), describe(&response)))
     }
 
     /// Expects this state in the answer to `status`. `None`: the participant must not know the branch.
@@ -89,7 +89,7 @@ impl Branch<'_> {
             _ => false,
         };
         let wanted =
-            || expected.map_or_else(|| "404".to_owned(), |expected| format!("state {}", expected.as_str()));
+            || expected.map_or_else(|| "404".to_owned(), |expected| format!("state {}", expected.into_str()));
         if fits {
             Ok(())
         } else {
@@ -217,7 +217,7 @@ fn describe(response: &CallResult) -> String {
         CallResult::NoResponse(class) => format!("nothing ({class})"),
         CallResult::Unclear { status, cause } => format!("{status} and {cause}"),
         CallResult::Response { status, state, reason } => {
-            let state = state.map(|state| format!(", state {}", state.as_str()));
+            let state = state.map(|state| format!(", state {}", state.into_str()));
             let reason = reason.as_ref().map(|reason| format!(", reason {reason}"));
             format!("{status}{}{}", state.unwrap_or_default(), reason.unwrap_or_default())
         }

@@ -35,7 +35,7 @@ pub struct Finding {
 /// Nothing answers at all.
 pub async fn run_checks(coordinator: &Coordinator, restart: Option<&Restart>) -> Result<Vec<Finding>, Error> {
     if let CallResult::NoResponse(class) = coordinator.begin()?.status().await {
-        let hint = if class == TransportError::Broken.as_str() { coordinator.signature_hint() } else { "" };
+        let hint = if class == TransportError::Broken.into_str() { coordinator.signature_hint() } else { "" };
         return Err(Error::Unreachable(class, hint));
     }
     let mut findings = Vec::new();

@@ -246,7 +246,7 @@ impl From<Selector> for SelectorV1 {
             tenant: _,
             skips_out_of_order: _,
         } = selector;
-        let status = status.map(|status| status.as_str().into());
+        let status = status.map(|status| status.into_str().into());
         Self { target, sender, message_type, status, reason, error_contains, http_status, after, before, ids }
     }
 }

@@ -87,7 +87,7 @@ pub(super) fn encode(update: &ServiceUpdate) -> Envelope {
 
     let body = RegisterV10 {
         name: update.name.to_string(),
-        owner: update.owner.as_str().into(),
+        owner: update.owner.into_str().into(),
         change,
         defaults: (&update.defaults).into(),
         instances: instances.collect(),

@@ -114,7 +114,7 @@ impl From<&ServiceSettings> for SettingsV1 {
 
         Self {
             version,
-            mode: delivery.mode.map(|word| word.as_str().into()),
+            mode: delivery.mode.map(|word| word.into_str().into()),
             path: delivery.path,
             timeout_ms: delivery.timeout_ms,
             max_concurrency: delivery.max_concurrency.map(u32::from),
@@ -123,15 +123,15 @@ impl From<&ServiceSettings> for SettingsV1 {
             max_age_s: delivery.max_age_s,
             rate_per_second: delivery.rate_per_second,
             tenant_concurrency: delivery.tenant_concurrency.map(u32::from),
-            idempotency_key: delivery.idempotency_key.map(|word| word.as_str().into()),
-            body: delivery.body.map(|word| word.as_str().into()),
-            ordering: delivery.ordering.map(|word| word.as_str().into()),
+            idempotency_key: delivery.idempotency_key.map(|word| word.into_str().into()),
+            body: delivery.body.map(|word| word.into_str().into()),
+            ordering: delivery.ordering.map(|word| word.into_str().into()),
             base_ms: retry.base_ms,
             cap_ms: retry.cap_ms,
             max_retries: retry.max_retries.map(u32::from),
             retry_on: retry.retry_on.map(Into::into),
             never_on: retry.never_on.map(Into::into),
-            check_kind: check.kind.map(|word| word.as_str().into()),
+            check_kind: check.kind.map(|word| word.into_str().into()),
             check_path: check.path,
             check_interval_s: check.interval_s,
             check_timeout_s: check.timeout_s,
@@ -325,7 +325,7 @@ impl TryFrom<OwnedSettingsV1> for OwnedSettings {
 }
 
 fn by_owner_name<'a, T, S: From<&'a T>>(owned: &'a Owned<T>) -> BTreeMap<String, S> {
-    owned.by_owner.iter().map(|(owner, values)| (owner.as_str().into(), S::from(&**values))).collect()
+    owned.by_owner.iter().map(|(owner, values)| (owner.into_str().into(), S::from(&**values))).collect()
 }
 
 fn read_owned<S, T: TryFrom<S, Error = CodecError>>(

@@ -104,7 +104,7 @@ impl Attempts {
             retry_count: 0,
             processed_at: None,
             error_message: None,
-            dead_reason: self.dead_reason.map(|reason| reason.as_str().into()),
+            dead_reason: self.dead_reason.map(|reason| reason.into_str().into()),
             deliver_at: None,
             retry_at: None,
             holder: None,

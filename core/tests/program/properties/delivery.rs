@@ -130,7 +130,7 @@ fn legal(from: Status, transition: Transition, attempted: bool, moves: &str) -> 
     let words: Vec<&str> = moves.split_whitespace().collect();
     let attempted = if attempted { "yes" } else { "no" };
     words.chunks(4).find_map(|row| {
-        let fits = row[0] == from.as_str()
+        let fits = row[0] == from.into_str()
             && row[1] == format!("{transition:?}")
             && (row[2] == "*" || row[2] == attempted);
         fits.then(|| row[3].to_owned())
@@ -155,7 +155,7 @@ fn table_differs(moves: &str) -> bool {
     Status::ALL.into_iter().any(|from| {
         transitions.into_iter().any(|transition| {
             [false, true].into_iter().any(|attempted| {
-                let is = from.after(transition, attempted).map(|status| status.as_str().to_owned());
+                let is = from.after(transition, attempted).map(|status| status.into_str().to_owned());
                 is != legal(from, transition, attempted, moves)
             })
         })

@@ -60,7 +60,7 @@ impl Caller {
                 let policy = RetryPolicy::default();
                 AttemptResult::from_response(&response, &policy, 0, 1, Timestamp::EPOCH, |_| 0)
                     .attempt
-                    .as_str()
+                    .into_str()
             }
             Self::HealthCheck => match client.call(call).await {
                 Ok(CallResponse { status: 200..=299, .. }) => "passing",

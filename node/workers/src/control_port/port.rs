@@ -137,11 +137,11 @@ impl ControlPort {
         let me = self.parts.node;
         let own = self.parts.groups.iter().map(|handle| {
             let last = handle.admin.status().last_log_index;
-            (handle.group.as_str().to_owned(), last)
+            (handle.group.into_str().to_owned(), last)
         });
         let others = live.iter().map(|node| (*node, self.parts.peers.logged(*node)));
         let log_position = |(node, logged): &(NodeId, BTreeMap<String, u64>)| {
-            let [control, messages] = Group::ALL.map(|group| logged.get(group.as_str()).copied());
+            let [control, messages] = Group::ALL.map(|group| logged.get(group.into_str()).copied());
             (messages, control, Reverse(*node))
         };
         others.chain([(me, own.collect())]).max_by_key(log_position).map_or(me, |(node, _)| node)
@@ -168,7 +168,7 @@ impl ControlPort {
         let here = std::iter::once((Group::Control, &control))
             .chain(messages.iter().map(|group| (Group::Messages, group)));
         let here: BTreeMap<String, u64> =
-            here.map(|(group, status)| (group.as_str().to_owned(), status.applied_index)).collect();
+            here.map(|(group, status)| (group.into_str().to_owned(), status.applied_index)).collect();
         let nodes = state.members.values().map(|member| NodeStatus {
             id: member.id,
             rest_url: member.rest_url.to_string(),
@@ -239,7 +239,7 @@ impl ControlPort {
                 |id: &NodeId| status.nodes.iter().any(|node| node.id == *id && node.live && !node.draining);
             let successor = state.voters.iter().any(|voter| *voter != node && live(voter));
             if state.leader == Some(node) && !successor {
-                let name = group.as_str();
+                let name = group.into_str();
                 return Err(ClusterError::Unsafe(format!("no other live voter could lead {name}")));
             }
         }
@@ -295,14 +295,14 @@ impl ClusterControl for ControlPort {
                 return Err(ClusterError::NoNode);
             }
             if !status.voters.contains(&to) {
-                return Err(ClusterError::Unsafe(format!("node {to} does not vote in {}", group.as_str())));
+                return Err(ClusterError::Unsafe(format!("node {to} does not vote in {}", group.into_str())));
             }
             if status.leader == Some(to) {
                 return Ok(to);
             }
         }
         if status.voters.len() < 2 {
-            return Err(ClusterError::Unsafe(format!("{} has no other voter", group.as_str())));
+            return Err(ClusterError::Unsafe(format!("{} has no other voter", group.into_str())));
         }
         handle.admin.transfer(to, deadline).await
     }

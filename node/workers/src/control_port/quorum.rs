@@ -51,7 +51,7 @@ fn unready_nodes(status: &ClusterStatus, group: Group, except: NodeId) -> BTreeS
         .filter(|node| node.live && node.id != except)
         .filter(|node| {
             node.troubles.iter().any(|trouble| {
-                trouble.failing && [group.as_str(), Check::PROGRESS].contains(&&*trouble.check)
+                trouble.failing && [group.into_str(), Check::PROGRESS].contains(&&*trouble.check)
             })
         })
         .map(|node| node.id)
@@ -91,7 +91,7 @@ fn check_groups(
 
             let notes = unready.iter().map(|id| format!("node {id} is not ready and does not count"));
             let reasons: Vec<String> = std::iter::once(check.reason).chain(notes).collect();
-            QuorumCheck { safe: check.safe, reason: format!("{}: {}", group.as_str(), reasons.join(", ")) }
+            QuorumCheck { safe: check.safe, reason: format!("{}: {}", group.into_str(), reasons.join(", ")) }
         })
         .collect();
     let safe = checks.iter().all(|check| check.safe);

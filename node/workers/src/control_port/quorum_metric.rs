@@ -37,7 +37,7 @@ impl Collector for QuorumCollector {
     fn collect(&self) -> Vec<MetricFamily> {
         for handle in self.groups.iter() {
             let lost = handle.admin.has_lost_majority();
-            self.lost.with_label_values(&[handle.group.as_str()]).set(i64::from(lost));
+            self.lost.with_label_values(&[handle.group.into_str()]).set(i64::from(lost));
         }
         self.lost.collect()
     }

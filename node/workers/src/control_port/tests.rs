@@ -13,6 +13,7 @@ use hub_core::port::{
     Replicator, Role, Submitted, Trouble,
 };
 use hub_core::time::Timestamp;
+use hub_storage::suite::{FakeLog, FakeReplicator, Written};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::watch;
@@ -21,7 +22,6 @@ use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::Tasks;
-use crate::replicator::{FakeLog, FakeReplicator, Written};
 
 /// A group that changes its leader on request, after a set number of failures.
 struct FakeGroup {

@@ -128,7 +128,9 @@ impl BreakerStateExporter {
             .iter()
             .filter(|transition| transition.epoch > seen && transition.from != transition.to);
         for transition in fresh {
-            self.transitions.with_label_values(&[self.counted.label(service), transition.to.as_str()]).inc();
+            self.transitions
+                .with_label_values(&[self.counted.label(service), transition.to.into_str()])
+                .inc();
         }
     }
 }

@@ -31,7 +31,7 @@ pub(super) async fn log(mut dead: UnboundedReceiver<DeadLetterEvent>, drain: Can
         let mut counts = BTreeMap::new();
         let mut next = Some(first);
         while let Some(DeadLetterEvent { service, reason, count, error }) = next {
-            let (sum, last) = counts.entry((service, reason.as_str())).or_insert((0_u64, None));
+            let (sum, last) = counts.entry((service, reason.into_str())).or_insert((0_u64, None));
             (*sum, *last) = (*sum + count, error);
             next = dead.try_recv().ok();
         }

@@ -8,10 +8,10 @@ use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{NewMessage, Record};
 use hub_core::port::{AcceptMode, BacklogLimits, Clock, Consistency, IdSource, MessageStore};
 use hub_storage::sqlite::{DiskLimit, Feed, Options, SqliteMachine, Store, StoreOptions};
-use hub_storage::suite::{ManualClock, SequentialIds, TestSlots, plain_message, store_ports};
+use hub_storage::suite::{
+    LocalReplicator, ManualClock, SequentialIds, TestSlots, plain_message, store_ports,
+};
 use tempfile::TempDir;
-
-use crate::replicator::LocalReplicator;
 
 pub(super) struct EmbeddedStore {
     pub(super) store: Arc<Store>,

@@ -9,11 +9,10 @@ use hub_core::delivery::RetryPolicy;
 use hub_core::id::{NodeId, RequestId};
 use hub_core::port::{Clock, Committed, CopyBarrier, Entry, Leadership, MemoryMachine, ReadError, Submitted};
 use hub_core::registry::{DeliverySettings, HealthCheck};
+use hub_storage::suite::{FakeLog, FakeReplicator, Written};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
-
-use crate::replicator::{FakeLog, FakeReplicator, Written};
 
 /// A copy of the control state that has everything, until a test holds it back.
 pub(crate) struct FakeCopy {

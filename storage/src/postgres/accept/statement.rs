@@ -46,7 +46,7 @@ fn insert_query(rows: &[&PendingRow], ports: &Ports, shard: i64) -> PgQuery {
         .bind(array(rows, |row| row.lease.map(row::millis)))
         .bind(array(rows, |row| row.publish_grace.map(row::millis)))
         .bind(array(&message_rows, MessageRow::may_have_invalid_jsonb))
-        .bind(array(rows, |row| cause(row).map(|(reason, _)| reason.as_str())))
+        .bind(array(rows, |row| cause(row).map(|(reason, _)| reason.into_str())))
         .bind(array(rows, |row| cause(row).map(|(_, error)| error)));
     let query = messages::bind(query, &message_rows);
     held::bind(query, &hold_rows)

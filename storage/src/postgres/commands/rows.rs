@@ -123,7 +123,7 @@ impl Change<'_> {
         let query = |statement: &'static str| {
             sqlx::query(statement)
                 .bind(array(messages, |(id, _)| id.0))
-                .bind(self.command.new_status().as_str())
+                .bind(self.command.new_status().into_str())
                 .bind(self.request.0)
                 .bind(self.shard)
         };

@@ -66,7 +66,7 @@ const fn copied_place(place: i64) -> i64 {
 pub(super) fn insert_messages(rows: &[StoredMessage], offset: ClockOffset) -> PgQuery {
     let message_rows: Vec<MessageRow<'_>> = rows.iter().map(MessageRow::from).collect();
     let query = sqlx::query(INSERT_MESSAGES.as_str())
-        .bind(array(rows, |row| row.status.as_str()))
+        .bind(array(rows, |row| row.status.into_str()))
         .bind(array(rows, |row| database_millis(offset, row.processed_at)))
         .bind(array(rows, |row| int4(row.retry_count)))
         .bind(array(rows, |row| int4(row.attempt)))
@@ -117,7 +117,7 @@ impl<'a> DeliveryRow<'a> {
             id: message.id.0,
             target: message.target.as_str(),
             priority: message.priority.get().into(),
-            status: status.as_str(),
+            status: status.into_str(),
             created_at: message.created_at.as_millis(),
             due: offset.to_database_millis(*due),
             expires_at: database_millis(offset, message.expires_at),

@@ -188,7 +188,7 @@ impl Import {
         let write = sqlx::query(INSERT_ENDINGS)
             .bind(rare.iter().map(|row| row.message.id.0).collect::<Vec<Uuid>>())
             .bind(rare.iter().map(|row| row.message.target.as_str()).collect::<Vec<_>>())
-            .bind(rare.iter().map(|row| row.status.as_str()).collect::<Vec<_>>())
+            .bind(rare.iter().map(|row| row.status.into_str()).collect::<Vec<_>>())
             .bind(rare.iter().map(ended).collect::<Vec<_>>());
         with_deadline("writing how messages ended", deadline, write.execute(&mut self.connection)).await?;
         Ok(rare.iter().filter(|row| row.status == Status::DeadLetter).count() as u64)

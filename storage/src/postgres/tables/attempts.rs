@@ -65,7 +65,7 @@ impl<'a> AttemptRow<'a> {
             node: Some(node.0.cast_signed()),
             started_at: Some(started_at.as_millis()),
             duration_ms: Some(i64::from(*duration_ms)),
-            outcome: Some(outcome.as_str()),
+            outcome: Some(outcome.into_str()),
             http_status: http_status.map(i32::from),
             instance: instance.as_ref().map(|instance| instance.as_str()),
             error_class: error_class.as_deref().map(|text| charset.sanitize(text)),
@@ -111,7 +111,7 @@ pub(in crate::postgres) fn read(row: &PgRow) -> Result<Vec<Attempt>, PgError> {
     let mut attempts = Vec::new();
     for number in numbers {
         let outcome_name = outcomes.next().unwrap_or_default();
-        let outcome = OUTCOMES.into_iter().find(|outcome| outcome.as_str() == outcome_name);
+        let outcome = OUTCOMES.into_iter().find(|outcome| outcome.into_str() == outcome_name);
         let instance = instances.next().flatten().map(|text| text.parse()).transpose();
         attempts.push(Attempt {
             number: u32::try_from(number).map_err(|_| corrupt("number"))?,

@@ -420,7 +420,7 @@ impl Applier<'_> {
         let done = match settlement.outcome {
             SettleOutcome::Delivered => self.finish(id, Transition::Deliver, None, settlement.error),
             SettleOutcome::Dead(reason) => {
-                self.finish(id, Transition::DeadLetter, Some(reason.as_str()), settlement.error)
+                self.finish(id, Transition::DeadLetter, Some(reason.into_str()), settlement.error)
             }
             SettleOutcome::Expired => self.finish(id, Transition::Expire, None, settlement.error),
             SettleOutcome::Released => self.requeue(id, Transition::Release, None),
@@ -492,10 +492,10 @@ impl Applier<'_> {
         let same = |node: u64, started_at: i64, outcome: &str| {
             node == attempt.node.0
                 && started_at == attempt.started_at.as_millis()
-                && outcome == attempt.outcome.as_str()
+                && outcome == attempt.outcome.into_str()
         };
         if let Some(other) = self.set.attempts(id).iter().rfind(|other| other.number == claim.attempt) {
-            return Ok(same(other.node.0, other.started_at.as_millis(), other.outcome.as_str()));
+            return Ok(same(other.node.0, other.started_at.as_millis(), other.outcome.into_str()));
         }
 
         // A snooze that is not written yet has replaced the stored one. Nodes write at different times, and

@@ -32,7 +32,7 @@ impl Applier<'_> {
 
         match (cached.delivery(), &cached.update) {
             (Some(delivery), _) => self.entry_hash.add("open", id, delivery.checksum().into()),
-            (None, Some(end)) => self.entry_hash.add(end.status.as_str(), id, end.attempt.into()),
+            (None, Some(end)) => self.entry_hash.add(end.status.into_str(), id, end.attempt.into()),
             (None, None) => self.entry_hash.add("held", id, cached.seq.cast_unsigned()),
         }
     }

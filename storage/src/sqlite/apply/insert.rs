@@ -200,7 +200,7 @@ impl Applier<'_> {
         self.store_key(message, seq);
         let status = Status::DeadLetter;
         let (reason, error) = message.dead_letter_cause();
-        let (dead_reason, error) = (Some(reason.as_str().into()), Some(error.into()));
+        let (dead_reason, error) = (Some(reason.into_str().into()), Some(error.into()));
         let state = MessageState { status, dead_reason, error, ..MessageState::new(message, item.flow) };
         let update = RowUpdate {
             status,

@@ -93,7 +93,7 @@ impl Applier<'_> {
         let unregistered = sweep.unregistered.contains(&delivery.target);
         let reason = if unregistered { DeadReason::NoTarget } else { DeadReason::TooOld };
         if let Some(status) = delivery.status.after(Transition::DeadLetter, false) {
-            let final_state = FinalState { reason: Some(reason.as_str()), ..FinalState::new(status) };
+            let final_state = FinalState { reason: Some(reason.into_str()), ..FinalState::new(status) };
             report.dead_lettered += u64::from(status == Status::DeadLetter && self.end(id, final_state));
         }
     }

@@ -182,7 +182,7 @@ impl IndexScan {
             Self::Correlation(id) => correlation::push_index_condition(query.push(" WHERE "), id),
             Self::RareStatus(status) => query
                 .push(" WHERE m.status IN ('dead_letter', 'cancelled', 'expired', 'discarded') AND m.status = '")
-                .push(status.as_str())
+                .push(status.into_str())
                 .push("'"),
             Self::DeadLettersOfTarget(target) => query
                 .push(" WHERE m.status = 'dead_letter' AND m.target_service = ")
@@ -206,7 +206,7 @@ impl IndexScan {
                 }
                 _ => "m.status",
             };
-            query.push(" AND ").push(column).push(" = ").push_bind(status.as_str());
+            query.push(" AND ").push(column).push(" = ").push_bind(status.into_str());
         }
         let texts = [
             ("m.target_service", filter.target.as_ref().map(ServiceName::as_str)),
@@ -229,7 +229,7 @@ impl IndexScan {
             query.push(")))");
         }
         if let Some(reason) = filter.dead_reason {
-            query.push(" AND m.dead_reason IS ").push_bind(reason.as_str());
+            query.push(" AND m.dead_reason IS ").push_bind(reason.into_str());
         }
         if let Some(error) = &filter.error {
             query.push(" AND coalesce(m.error_message, '') = ").push_bind(error.clone());

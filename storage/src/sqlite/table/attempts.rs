@@ -44,7 +44,7 @@ pub(in crate::sqlite) fn select_all() -> String {
 
 pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<Attempt, DbError> {
     let name: &str = column::get(row, "outcome")?;
-    let outcome = OUTCOMES.into_iter().find(|outcome| outcome.as_str() == name);
+    let outcome = OUTCOMES.into_iter().find(|outcome| outcome.into_str() == name);
     Ok(Attempt {
         number: column::get(row, "number")?,
         node: NodeId(column::unsigned(row, "node")?),
@@ -112,7 +112,7 @@ fn bind(query: Query, id: MessageId, attempt: &Attempt) -> Query {
         .bind(node.0.cast_signed())
         .bind(started_at.as_millis())
         .bind(i64::from(*duration_ms))
-        .bind(outcome.as_str())
+        .bind(outcome.into_str())
         .bind(http_status.map(i64::from))
         .bind(instance.as_ref().map(|instance| instance.as_str().to_owned()))
         .bind(error_class.clone())

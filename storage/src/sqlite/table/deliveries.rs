@@ -177,7 +177,7 @@ impl DeliveryRow {
         } = self;
         let mut sum = Checksum::new();
         sum.bytes(id.0.as_bytes()).int(*seq).text(target.as_str());
-        sum.int(priority.get().into()).text(status.as_str());
+        sum.int(priority.get().into()).text(status.into_str());
         sum.int(created_at.as_millis()).int(due.as_millis());
         sum.option(expires_at.map(Timestamp::as_millis)).int(too_old_at.as_millis());
         sum.int(i64::from(*attempt)).int(i64::from(*retry_count)).int(i64::from(*may_have_arrived));
@@ -283,7 +283,7 @@ fn bind(query: Query, delivery: &DeliveryRow) -> Query {
         .bind(*seq)
         .bind(target.as_str().to_owned())
         .bind(priority.get())
-        .bind(status.as_str())
+        .bind(status.into_str())
         .bind(created_at.as_millis())
         .bind(due.as_millis())
         .bind(expires_at.map(Timestamp::as_millis))

@@ -233,7 +233,7 @@ fn bind_update(query: Query, update: &RowUpdate) -> Query {
         last_request,
     } = update;
     query
-        .bind(status.as_str())
+        .bind(status.into_str())
         .bind(processed_at.map(Timestamp::as_millis))
         .bind(i64::from(*retry_count))
         .bind(i64::from(*attempt))
@@ -369,7 +369,7 @@ pub(in crate::sqlite) async fn overwrite(
     if *status == Status::Held || !status.is_open() {
         sqlx::query(OVERWRITE_STATE)
             .bind(blob(message.id))
-            .bind(status.as_str())
+            .bind(status.into_str())
             .bind(processed_at.map(Timestamp::as_millis))
             .bind(*retry_count)
             .bind(dead_reason.as_deref())

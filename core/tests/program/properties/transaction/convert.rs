@@ -189,7 +189,7 @@ pub(super) fn model_transaction(one: &Transaction) -> Tx {
             let why = match &decision.reason {
                 Reason::AllAgreed => ModelReason::Agreed,
                 Reason::VotedNo { branch } => ModelReason::No(number(branch.as_str())),
-                Reason::TimedOut { during } => ModelReason::Late(during.as_str()),
+                Reason::TimedOut { during } => ModelReason::Late(during.into_str()),
                 Reason::RolledBack { .. } | Reason::MessageLost { .. } => ModelReason::CalledOff,
             };
             let commits = decision.outcome == Outcome::Committed;

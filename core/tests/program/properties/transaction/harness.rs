@@ -114,7 +114,7 @@ impl Harness {
 
     pub(super) fn status_name(&self, id: Id) -> Option<&'static str> {
         let status = self.machine.state().transactions.get(*self.ids.get(id)?)?.status();
-        Some(status.as_str())
+        Some(status.into_str())
     }
 
     pub(super) fn states(&self) -> impl Iterator<Item = Status> {

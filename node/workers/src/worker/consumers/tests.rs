@@ -11,14 +11,13 @@ use hub_core::port::{AcceptMode, BacklogLimits, Consistency, MessageStore, Propo
 use hub_core::registry::HealthCheck;
 use hub_core::stats::{Query, Range, Recorder};
 use hub_storage::sqlite::Command;
-use hub_storage::suite::SequentialIds;
+use hub_storage::suite::{Fault, SequentialIds};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::control_port::LeaderView;
-use crate::replicator::Fault;
 use crate::worker::delivery::tests::service;
 use crate::worker::driver_harness::eventually;
 use crate::worker::embedded_store::EmbeddedStore;

@@ -452,7 +452,7 @@ impl AttemptRunner {
             Ok(response) => TargetResponse::Http {
                 status: response.status,
                 retry_after: match snooze {
-                    // A `Retry-After` beside it is meant for older hubs.
+                    // `Hub-Snooze` overrides `Retry-After`.
                     Some(snooze) => snooze.delay(),
                     None => response.retry_after.as_deref().and_then(|value| retry_after(value, date)),
                 },
@@ -618,7 +618,7 @@ impl AttemptRunner {
             self.stats.count_attempt(&claimed.message.flow(), outcome, Some(took));
         }
         if let Some(span) = prepared.span {
-            span.set("hub.outcome", outcome.as_str().into());
+            span.set("hub.outcome", outcome.into_str().into());
         }
         let number = claimed.claim.attempt;
         attempt_record((number, self.node), prepared.instance.id, prepared.started_at, outcome, result, took)
@@ -692,7 +692,7 @@ pub(super) fn attempt_record(
 ) -> Attempt {
     let (http_status, error_class, response) = match result {
         Ok(response) => (Some(response.status), None, body_text(&response.body)),
-        Err(error) => (None, Some(error.as_str().into()), None),
+        Err(error) => (None, Some(error.into_str().into()), None),
     };
     let duration_ms = u32::try_from(took.as_millis()).unwrap_or(u32::MAX);
     let instance = Some(instance);

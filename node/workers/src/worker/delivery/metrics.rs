@@ -213,7 +213,7 @@ impl Metrics {
 
     /// Records the end of an attempt without its duration. That of a consumer's attempt may be hours.
     pub(in crate::worker) fn count_attempt(&self, target: &ServiceName, outcome: AttemptOutcome) {
-        self.count_outcome(target, outcome.as_str());
+        self.count_outcome(target, outcome.into_str());
     }
 
     /// Like [`Self::count_attempt`]. A snooze has an outcome of its own, so that it counts as no failure.

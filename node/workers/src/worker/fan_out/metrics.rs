@@ -43,11 +43,11 @@ impl Metrics {
 
         // A rate misses the first increase of a series that does not begin at zero.
         for reason in [DeadReason::BacklogFull, DeadReason::AccessDenied] {
-            self.copies.with_label_values(&[topic, reason.as_str()]).inc_by(0);
+            self.copies.with_label_values(&[topic, reason.into_str()]).inc_by(0);
         }
     }
 
     pub(super) fn dead_lettered(&self, topic: &ServiceName, reason: DeadReason) {
-        self.copies.with_label_values(&[self.labels.label(topic), reason.as_str()]).inc();
+        self.copies.with_label_values(&[self.labels.label(topic), reason.into_str()]).inc();
     }
 }

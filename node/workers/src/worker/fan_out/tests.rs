@@ -11,11 +11,11 @@ use hub_core::registry::{DeliveryMode, KeyOrdering, Service};
 use hub_core::stats::Recorder;
 use hub_core::topic::{Backfill, BackfillPhase, Subscription, copies_of};
 use hub_storage::sqlite;
+use hub_storage::suite::{FakeLog, FakeReplicator, Fault, Written};
 use tokio::sync::watch;
 
 use super::batch::{LEASE, RETRY_DELAY};
 use super::*;
-use crate::replicator::{FakeLog, FakeReplicator, Fault, Written};
 use crate::worker::delivery::tests::service;
 use crate::worker::embedded_store::EmbeddedStore;
 

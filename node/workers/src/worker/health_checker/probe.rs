@@ -72,14 +72,14 @@ fn from_connect(result: Result<(), TransportError>) -> ProbeOutcome {
 fn from_error(error: TransportError, what: &str) -> ProbeOutcome {
     match error {
         _ if error.is_hub_fault() => {
-            ProbeOutcome { health: None, detail: format!("not checked: {}", error.as_str()).into() }
+            ProbeOutcome { health: None, detail: format!("not checked: {}", error.into_str()).into() }
         }
         TransportError::Certificate(_) => {
             ProbeOutcome { health: Some(Health::Critical), detail: error.describe().into() }
         }
         _ => ProbeOutcome {
             health: Some(Health::Critical),
-            detail: format!("{what}: {}", error.as_str()).into(),
+            detail: format!("{what}: {}", error.into_str()).into(),
         },
     }
 }

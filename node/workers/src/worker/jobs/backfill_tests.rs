@@ -13,11 +13,11 @@ use hub_core::time::Timestamp;
 use hub_core::topic::{BackfillRequest, Publication, Subscription};
 use hub_storage::memory::LocalCache;
 use hub_storage::sqlite;
+use hub_storage::suite::Fault;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::ids::Ids;
-use crate::replicator::Fault;
 use crate::worker::embedded_store::EmbeddedStore;
 use crate::worker::fake_control::{FakeControl, control_group};
 use crate::worker::fan_out::{self, DueTopics};

@@ -92,8 +92,8 @@ impl<'a> JobRunner<'a> {
         }
         if let Some(job) = self.ports.state.borrow().jobs.get(self.id) {
             let JobCounts { done, skipped, failed } = job.counts;
-            let action = job.spec.action.as_str();
-            let status = job.status().as_str();
+            let action = job.spec.action.into_str();
+            let status = job.status().into_str();
             tracing::info!(job = %self.id, action, status, done, skipped, failed, "a job has ended");
         }
     }

@@ -12,11 +12,11 @@ use hub_core::port::{ConsumerQueue, ProposeError, Take};
 use hub_core::topic::copy_id;
 use hub_storage::memory::LocalCache;
 use hub_storage::sqlite;
+use hub_storage::suite::Fault;
 
 use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
-use crate::replicator::Fault;
 use crate::worker::embedded_store::EmbeddedStore;
 use crate::worker::fake_control::control_group;
 

@@ -10,6 +10,7 @@ use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::port::{Clock, HealthPeers, HeartbeatError, Heartbeats, Leadership, ProposeError};
 use hub_core::registry::{CheckKind, Health, HealthCheck, Service};
 use hub_core::time::Timestamp;
+use hub_storage::suite::Fault;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +19,6 @@ use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::{ShutdownTokens, Worker};
-use crate::replicator::Fault;
 use crate::worker::delivery::tests::service;
 use crate::worker::fake_control::{FakeControl, control_group};
 use crate::worker::services_changed;

@@ -30,7 +30,7 @@ impl Metrics {
             registry
         )?;
         for outcome in [Status::Completed, Status::Compensated] {
-            ended.with_label_values(&[outcome.as_str()]);
+            ended.with_label_values(&[outcome.into_str()]);
         }
         registry.register(Box::new(Gauges {
             state: ports.registry.clone(),
@@ -52,7 +52,7 @@ impl Metrics {
     }
 
     pub(super) fn ended(&self, saga: &Saga) {
-        self.ended.with_label_values(&[saga.status().as_str()]).inc();
+        self.ended.with_label_values(&[saga.status().into_str()]).inc();
     }
 }
 
@@ -84,7 +84,7 @@ impl Collector for Gauges {
         }
 
         for status in Status::OPEN {
-            self.open.with_label_values(&[status.as_str()]).set(counts.get(&status).copied().unwrap_or(0));
+            self.open.with_label_values(&[status.into_str()]).set(counts.get(&status).copied().unwrap_or(0));
         }
         self.waiting.set(sagas.waiting().len() as i64);
         self.oldest.set(oldest.as_secs_f64());

@@ -139,7 +139,7 @@ impl SagaDriver {
                 self.metrics.ended(saga);
             } else if let Some(reason) = saga.stuck_reason() {
                 let step = saga.step().map(|step| step.name.as_str());
-                tracing::warn!(saga = %saga.id, step, reason = reason.as_str(), "a saga is stuck");
+                tracing::warn!(saga = %saga.id, step, reason = reason.into_str(), "a saga is stuck");
             }
         }
     }

@@ -7,9 +7,9 @@ use hub_core::message::{self, Fingerprint, Template};
 use hub_core::port::{BacklogLimits, Claimed, Consistency, ConsumerQueue, MessageStore, ProposeError, Take};
 use hub_core::saga::{Cause, Definition, Limits, Outcome, Saga, Status, Step};
 use hub_storage::sqlite;
+use hub_storage::suite::Fault;
 
 use super::*;
-use crate::replicator::Fault;
 use crate::worker::driver_harness::{DAY, DriverHarness, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(60);

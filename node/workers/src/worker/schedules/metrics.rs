@@ -28,9 +28,12 @@ impl Metrics {
             &["result"],
             registry
         )?;
-        for result in
-            [FIRED, SkipReason::Overlap.as_str(), SkipReason::Missed.as_str(), SkipReason::Denied.as_str()]
-        {
+        for result in [
+            FIRED,
+            SkipReason::Overlap.into_str(),
+            SkipReason::Missed.into_str(),
+            SkipReason::Denied.into_str(),
+        ] {
             runs.with_label_values(&[result]);
         }
         let gauge = IntGaugeVec::new(
@@ -59,7 +62,7 @@ impl Metrics {
             }
             if let Some(skip) = new.last_skip.filter(|skip| Some(*skip) != old.and_then(|old| old.last_skip))
             {
-                self.runs.with_label_values(&[skip.reason.as_str()]).inc();
+                self.runs.with_label_values(&[skip.reason.into_str()]).inc();
             }
         }
     }

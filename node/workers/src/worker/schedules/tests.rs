@@ -8,9 +8,9 @@ use hub_core::schedule::{CatchUp, Definition, Timing};
 use hub_core::time::Timestamp;
 use hub_storage::memory::LocalCache;
 use hub_storage::sqlite;
+use hub_storage::suite::Fault;
 
 use super::*;
-use crate::replicator::Fault;
 use crate::worker::driver_harness::{DriverHarness, eventually};
 
 const HOUR: Duration = Duration::from_secs(3_600);

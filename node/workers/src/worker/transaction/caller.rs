@@ -301,7 +301,7 @@ impl ParticipantCaller {
         purpose: CallPurpose,
     ) -> Result<CallOutcome, Unregistered> {
         let participant = &task.participant;
-        let phase = call.map_or("status", Call::as_str);
+        let phase = call.map_or("status", <&str>::from);
         let limit =
             participant.timeout_ms.map_or(DEFAULT_TIMEOUT, |millis| Duration::from_millis(millis.into()));
         let request = |service: &Service, instance: &Instance, timeout| {

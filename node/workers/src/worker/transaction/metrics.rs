@@ -77,7 +77,7 @@ impl Metrics {
             },
             CallResult::NoResponse(class) => class,
         };
-        let phase = call.map_or("status", Call::as_str);
+        let phase = call.map_or("status", <&str>::from);
         self.callbacks.with_label_values(&[self.labels.label(service), phase, class]).inc();
     }
 
@@ -86,7 +86,7 @@ impl Metrics {
         let Some(decision) = transaction.decision() else { return };
         let one_shot = transaction.frozen_at == Some(transaction.created_at);
         let mode = if one_shot { "one_shot" } else { "explicit" };
-        let labels = [mode, decision.outcome.as_str(), reason(transaction, decision)];
+        let labels = [mode, decision.outcome.into_str(), reason(transaction, decision)];
         self.transactions.with_label_values(&labels).inc();
         if let Some((from, to)) = transaction.frozen_at.zip(transaction.prepared_at) {
             self.observe_phase("prepare", to.since(from));
@@ -117,6 +117,6 @@ pub(super) fn reason(transaction: &Transaction, decision: &Decision) -> &'static
     };
     match vote {
         Some(Vote::No { reason }) if **reason == *VOTE_TIMEOUT_REASON => "timed_out",
-        _ => decision.reason.as_str(),
+        _ => decision.reason.into_str(),
     }
 }

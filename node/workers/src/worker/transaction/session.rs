@@ -551,9 +551,9 @@ impl<'a> Session<'a> {
             Some((transaction, found)),
         ) = (&end, existing)
         {
-            let outcome = transaction.decision().map(|decision| decision.outcome.as_str());
+            let outcome = transaction.decision().map(|decision| decision.outcome.into_str());
             tracing::warn!(
-                transaction = %id, %branch, service = %found.participant.service, outcome, state = end.as_str(), %reason,
+                transaction = %id, %branch, service = %found.participant.service, outcome, state = end.into_str(), %reason,
                 "a participant did not follow the decision: settle its part by hand, then `message-hub transactions resolve`"
             );
             if matches!(end, BranchEnd::Stuck { .. }) {

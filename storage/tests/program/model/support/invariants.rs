@@ -17,7 +17,7 @@ use super::dump::open;
 fn outcome(word: &str) -> AttemptOutcome {
     use AttemptOutcome as A;
     let all = [A::Delivered, A::Failed, A::Rejected, A::NotSent, A::NoAnswer, A::HubFault];
-    all.into_iter().find(|outcome| outcome.as_str() == word).unwrap()
+    all.into_iter().find(|outcome| outcome.into_str() == word).unwrap()
 }
 
 fn time(row: &SqliteRow, column: usize) -> Option<Timestamp> {

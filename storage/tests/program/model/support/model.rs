@@ -497,7 +497,7 @@ impl Model {
         let attempt = settlement
             .attempt
             .as_ref()
-            .map(|attempt| (attempt.node.0, attempt.started_at.as_millis(), attempt.outcome.as_str()));
+            .map(|attempt| (attempt.node.0, attempt.started_at.as_millis(), attempt.outcome.into_str()));
         let may_be_late = !matches!(settlement.outcome, SettleOutcome::Extend { .. });
         let Some(row) = self.rows.get_mut(&claim.message) else {
             self.late += i64::from(may_be_late);

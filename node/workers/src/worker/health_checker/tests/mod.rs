@@ -18,6 +18,7 @@ use hub_core::port::{
 };
 use hub_core::registry::{CheckKind, Health, HealthCheck};
 use hub_core::time::Timestamp;
+use hub_storage::suite::{FakeLog, FakeReplicator, Fault, Written};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -29,7 +30,6 @@ use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::{ShutdownTokens, Worker};
-use crate::replicator::{FakeLog, FakeReplicator, Fault, Written};
 use crate::worker::delivery::tests::service;
 use crate::worker::fake_network::Listener;
 use crate::worker::leases;

@@ -1,1 +1,0 @@
-//! The comparison is in `cli/bench`.
