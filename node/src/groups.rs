@@ -10,10 +10,10 @@ use hub_core::port::{
     DeliveryQueue, MessageStore, Replicator, StoreStatus, TransactionProjection, TransactionStore,
 };
 use hub_core::reloadable::Reloadable;
+use hub_node_workers::breaker;
 use hub_node_workers::control_port::StoreChecks;
-use hub_node_workers::worker::breaker;
-use hub_node_workers::worker::delivery::Handle;
-use hub_node_workers::worker::markers::Markers;
+use hub_node_workers::delivery::Handle;
+use hub_node_workers::markers::Markers;
 use hub_raft::{ControlGroup, Group, View};
 use hub_storage::sqlite::{Reader, SqliteMachine};
 use tokio::sync::watch;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use hub_api::auth::{ClaimNames, Requirements, Verifier};
 use hub_core::error::{chain, code};
 use hub_core::port::{Check, CheckStatus};
+use hub_node_workers::control_copy::CopyKey;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_workers::worker::control_copy::CopyKey;
 use hub_raft::ClusterKey;
 use tracing::{info, warn};
 

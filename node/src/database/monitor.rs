@@ -9,7 +9,7 @@ use hub_core::error::code;
 use hub_core::port::{Check, CheckStatus, Clock as _, MessageStore as _, StoreError};
 use hub_core::time::LeaderClock;
 use hub_node_workers::clock::HubClock;
-use hub_node_workers::worker::control_copy::ControlCopy;
+use hub_node_workers::control_copy::ControlCopy;
 use hub_storage::ServerUrl;
 use hub_storage::postgres::{DatabaseIdentity, SetupError, Store, identify, prepare};
 use tokio::sync::watch;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::port::{Consumers, MessageWatcher, StoreListener};
+use hub_node_workers::consumers::{self, WaitingConsumers};
+use hub_node_workers::fan_out::{self, DueTopics};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_workers::worker::consumers::{self, WaitingConsumers};
-use hub_node_workers::worker::fan_out::{self, DueTopics};
-use hub_node_workers::worker::sagas::SagaDriver;
-use hub_node_workers::worker::schedules::{RunLimiter, ScheduleDriver};
-use hub_node_workers::worker::watcher::Watcher;
-use hub_node_workers::worker::{delivery, driver};
+use hub_node_workers::sagas::SagaDriver;
+use hub_node_workers::schedules::{RunLimiter, ScheduleDriver};
+use hub_node_workers::watcher::Watcher;
+use hub_node_workers::{delivery, driver};
 
 use super::cache::{Cache, rates};
 use crate::context::{NodeContext, metrics_error};

@@ -13,7 +13,7 @@ use hub_core::port::{
 use hub_node_workers::control_port::LeaderView;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::targets::TargetPolicy;
-use hub_node_workers::worker::{breaker, delivery, health_checker, leases, sweeper};
+use hub_node_workers::{breaker, delivery, health_checker, leases, sweeper};
 use hub_outbound::Outbound;
 use tokio::sync::watch;
 

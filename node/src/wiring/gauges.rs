@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use hub_core::port::ClusterControl;
+use hub_node_workers::backlog_gauges;
 use hub_node_workers::control_port::{ControlPort, GroupHandles, QuorumCollector};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_workers::worker::backlog_gauges;
 
 use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;

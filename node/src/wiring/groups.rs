@@ -9,10 +9,10 @@ use hub_core::control::{Machine, State};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{self, ClusterError, GroupStatus, StateMachine};
+use hub_node_workers::breaker;
 use hub_node_workers::control_port::GroupAdmin;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_workers::worker::breaker;
-use hub_node_workers::worker::relay::StateRelay;
+use hub_node_workers::relay::StateRelay;
 use hub_raft::{ControlGroup, Group, GroupOptions, MemoryOptions, Profile, Transport};
 use tokio::sync::watch;
 

@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
+use hub_node_workers::audit_writer::{self, AuditWriter};
 use hub_node_workers::control_port::GroupHandles;
+use hub_node_workers::jobs::{self, JobScheduler};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind, Worker};
-use hub_node_workers::worker::audit_writer::{self, AuditWriter};
-use hub_node_workers::worker::jobs::{self, JobScheduler};
-use hub_node_workers::worker::projector::{self, BreakerRows, Projection, Projector, TransactionRows};
-use hub_node_workers::worker::rescheduler::{self, RetryRescheduler};
+use hub_node_workers::projector::{self, BreakerRows, Projection, Projector, TransactionRows};
+use hub_node_workers::rescheduler::{self, RetryRescheduler};
 
 use super::cache::Cache;
 use crate::context::NodeContext;

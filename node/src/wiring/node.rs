@@ -14,6 +14,7 @@ use hub_core::id::NodeId;
 use hub_core::port::{Backups, Clock, ClusterControl, Group, Replicator, StateMachine};
 use hub_core::stats::NodeReport;
 use hub_core::time::{ClockSample, Timestamp};
+use hub_node_workers::breaker_state::BreakerStateExporter;
 use hub_node_workers::clock::{
     ClockFollower, ClockSampler, DATE_WAIT_TIMEOUT, HubClock, SamplerMetrics, implausible_clock,
     wait_for_date,
@@ -23,7 +24,6 @@ use hub_node_workers::control_port::{
 };
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskFailure, TaskKind, Tasks};
 use hub_node_workers::targets::{OwnPorts, TargetPolicy};
-use hub_node_workers::worker::breaker_state::BreakerStateExporter;
 use hub_outbound::SystemResolver;
 use hub_raft::{BreakerRpc, HealthRpc, Peers, ReconcilerOptions, StatsRpc, Transport};
 use prometheus::register_int_gauge_with_registry;

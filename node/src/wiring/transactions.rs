@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hub_core::id::NodeId;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::targets::TargetPolicy;
-use hub_node_workers::worker::transaction::{LocalNotifier, Ports, TransactionGauges};
+use hub_node_workers::transaction::{LocalNotifier, Ports, TransactionGauges};
 
 use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;

@@ -95,7 +95,7 @@ mod tests {
 
     use super::*;
     use crate::clock::HubClock;
-    use crate::worker::fake_control::control_group;
+    use crate::testing::fake_control::control_group;
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_cannot_follow_the_leadership_stops() {
