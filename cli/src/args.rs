@@ -12,8 +12,10 @@ use secrecy::{ExposeSecret as _, SecretString};
 use url::Url;
 
 use super::arg_parsers::{self, Addresses};
-use super::context_file::{Context, Contexts};
-use super::{Failure, Output, completers, dev_discovery, login, output, time_args};
+use super::{Failure, Output, completers, output, time_args};
+use crate::commands::context::file::{Context, Contexts};
+use crate::commands::dev::discovery;
+use crate::commands::login;
 
 /// The node that is called if you name none, and no `dev` runs.
 const DEFAULT_URL: &str = "http://127.0.0.1:8200";
@@ -131,7 +133,7 @@ impl ClientArgs {
             output::note(&format!("warning: --url or MESSAGE_HUB_URL overrides the context {name}"));
         }
         if urls.is_empty() {
-            let written = if uses_dev { dev_discovery::urls() } else { context.clone().map(|one| one.urls) };
+            let written = if uses_dev { discovery::urls() } else { context.clone().map(|one| one.urls) };
             let written = written.map_or_else(|| DEFAULT_URL.to_owned(), |urls| urls.join(","));
             urls = Addresses::all(&[Addresses::parse(&written).map_err(Failure::Usage)?]);
         }
@@ -177,7 +179,7 @@ impl ClientArgs {
             return Ok(true);
         };
 
-        dev_discovery::turn_off(setting);
+        discovery::turn_off(setting);
         Ok(false)
     }
 
@@ -254,7 +256,7 @@ impl ClientArgs {
     pub(crate) async fn token(&self) -> Result<Option<SecretString>, Failure> {
         let context = self.context()?;
         let given = if self.uses_dev(context.as_ref())? {
-            dev_discovery::token().map_err(Failure::failed)?
+            discovery::token().map_err(Failure::failed)?
         } else if let Some(path) = self.token_file_with(context.as_ref())? {
             Some(read_token_file(&path).await?)
         } else {
@@ -274,7 +276,7 @@ impl ClientArgs {
 
 /// The token for a node at the default address, which is usually that of `dev`.
 fn dev_or_login_token(node: &Url) -> std::io::Result<Option<SecretString>> {
-    dev_discovery::token_for(node)?.map_or_else(|| login::token_for(node), |token| Ok(Some(token)))
+    discovery::token_for(node)?.map_or_else(|| login::token_for(node), |token| Ok(Some(token)))
 }
 
 /// The content of a file with certificate authorities.

@@ -10,7 +10,7 @@ use message_hub_client::{Answer, Call};
 use serde_json::Value;
 
 use super::args::ClientArgs;
-use super::context_file::Contexts;
+use crate::commands::context::file::Contexts;
 
 /// How long the shell may wait.
 const COMPLETION_TIMEOUT: Duration = Duration::from_millis(700);

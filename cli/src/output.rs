@@ -15,7 +15,9 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::args::Format;
-use super::{Exit, Failure, dev_discovery, login};
+use super::{Exit, Failure};
+use crate::commands::dev::discovery;
+use crate::commands::login;
 
 /// A column of a table, or a line of one item: its title and the JSON pointer to its value.
 pub(crate) type Column = (&'static str, &'static str);
@@ -374,8 +376,7 @@ fn print_with_remedy(failure: &Failure, given: Option<&str>) {
             note(&format!("error: {message}"));
             if let (Failure::Idempotent(_), Error::Unknown { key, .. }) = (failure, error) {
                 note(&format!("cure: repeat the command with --idempotency-key {key}: it takes effect once"));
-            } else if let Some(remedy) =
-                dev_discovery::stale_file_remedy().filter(|_| lacks_hub_or_token(error))
+            } else if let Some(remedy) = discovery::stale_file_remedy().filter(|_| lacks_hub_or_token(error))
             {
                 note(&format!("cure: {remedy}"));
             } else if let Some(remedy) =
@@ -385,7 +386,7 @@ fn print_with_remedy(failure: &Failure, given: Option<&str>) {
             } else if let Some(remedy) = given.or_else(|| remedy(failure, error, &message)) {
                 note(&format!("cure: {remedy}"));
             }
-            if let Some(unused) = dev_discovery::unused_dev_note().filter(|_| lacks_hub_or_token(error)) {
+            if let Some(unused) = discovery::unused_dev_note().filter(|_| lacks_hub_or_token(error)) {
                 note(&format!("note: {unused}"));
             }
             if let Some(code) = error.problem().map(|problem| &problem.code).filter(|code| !code.is_empty()) {
@@ -414,7 +415,7 @@ fn remedy(failure: &Failure, error: &Error, message: &str) -> Option<&'static st
         Some("correct the name; `message-hub services list` shows all")
     } else if is_foreign_response(error) {
         Some("check the URL: another program may listen there")
-    } else if matches!(error, Error::Unreachable { .. }) && dev_discovery::found_nothing() {
+    } else if matches!(error, Error::Unreachable { .. }) && discovery::found_nothing() {
         Some(
             "start a hub, for example with `message-hub dev`, or name its nodes with --url or MESSAGE_HUB_URL",
         )

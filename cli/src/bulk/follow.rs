@@ -10,9 +10,10 @@ use tokio::sync::Notify;
 
 use super::JobKind;
 use super::jobs::ITEM;
+use crate::commands::cluster;
 use crate::output::{self, Output};
 use crate::watch::{Outage, is_transient};
-use crate::{Exit, Failure, cluster_status};
+use crate::{Exit, Failure};
 
 /// How often the job is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -170,7 +171,7 @@ async fn watch(
 
     let bar = progress_bar()?;
     let ended = async {
-        if job.action != "erase" && !job.has_ended() && cluster_status::is_restored(client).await {
+        if job.action != "erase" && !job.has_ended() && cluster::is_restored(client).await {
             output::note("the cluster was restored, so the job waits for: message-hub cluster resume");
         }
         poll_until_ended(client, kind, first, &bar).await

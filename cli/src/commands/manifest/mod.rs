@@ -1,0 +1,18 @@
+//! Manifests: services, topics, subscriptions, schedules and access rules in a YAML file. `apply` reads one,
+//! and `export` writes one.
+
+pub(crate) mod apply;
+mod author;
+pub(crate) mod export;
+mod file;
+mod limits;
+mod plan;
+mod preview;
+mod prune;
+mod registry;
+mod secrets;
+#[cfg(test)]
+mod tests;
+
+/// The fields of a JSON object.
+type Fields = serde_json::Map<String, serde_json::Value>;

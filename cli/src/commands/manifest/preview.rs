@@ -1,0 +1,168 @@
+//! Asks the hub what it would make of the entries of a manifest, which also checks them.
+
+use hub_core::id::{ScheduleName, ServiceName};
+use hub_types::enums::SettingOwner;
+use hub_types::service_settings::Setting;
+use message_hub_client::{Call, Client, Error, push_query};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Fields;
+use super::author::Author;
+use super::file::{Manifest, ServiceEntry, SubscriptionFilters};
+use super::plan::{DesiredSchedule, DesiredService, Previews, subscription_body, subscription_path};
+use super::registry::{RegisteredInstance, RegisteredService, RegisteredSubscription, Registry};
+use crate::commands::schedules;
+use crate::output;
+
+const REGISTER: &str = "/api/v1/services/register";
+
+/// Prints the hub's warnings. Before an error, it names the place in the `file`.
+pub(super) async fn all(
+    client: &Client,
+    file: &str,
+    manifest: &Manifest,
+    author: Author<'_>,
+    registry: &Registry,
+) -> Result<Previews, Error> {
+    let mut previews = Previews::default();
+    for (name, entry) in &manifest.services {
+        let locate = |_: &Error| output::note(&format!("{file}: services.{name}:"));
+
+        // A service that the file only subscribes gets no owner from it, even if it is new.
+        let owner = (!manifest.only_subscribes(name, registry)).then_some(author);
+        let is_missing = !registry.services.contains_key(name);
+        if owner.is_none() && is_missing {
+            output::note(&format!(
+                "warning: services.{name}: it is not registered, so the file registers it to subscribe it"
+            ));
+        }
+        if owner.is_some() || is_missing {
+            previews.services.push(service(client, name, entry, owner, registry).await.inspect_err(locate)?);
+        }
+
+        for (topic, filters) in &entry.subscriptions {
+            if registry.subscription(topic, name).is_some() {
+                let preview = subscription(client, topic, name, filters, author).await.inspect_err(locate)?;
+                previews.subscriptions.insert((topic.clone(), name.clone()), preview);
+            }
+        }
+    }
+
+    for (name, fields) in &manifest.schedules {
+        let preview = schedule(client, name, fields.clone(), author, registry).await;
+        previews
+            .schedules
+            .push(preview.inspect_err(|_| output::note(&format!("{file}: schedules.{name}:")))?);
+    }
+    Ok(previews)
+}
+
+async fn service(
+    client: &Client,
+    name: &ServiceName,
+    entry: &ServiceEntry,
+    author: Option<Author<'_>>,
+    registry: &Registry,
+) -> Result<DesiredService, Error> {
+    #[derive(Deserialize)]
+    struct RegistrationResult {
+        service: RegisteredService,
+        #[serde(default)]
+        warnings: Vec<String>,
+    }
+    let old = registry.services.get(name);
+    let mut fields = entry.settings.clone();
+    fields.insert("name".to_owned(), json!(name));
+    fields.extend(author.and_then(|author| author.label).map(|label| ("label".to_owned(), label.into())));
+    let body = Value::from(fields).to_string();
+
+    let path =
+        |author: Option<Author<'_>>| author.map_or_else(|| REGISTER.to_owned(), |one| one.path(REGISTER));
+    let registration = Call::post(path(author)).json(body.clone());
+    let mut dry_run = path(author.map(|author| author.previewing(old.is_some())));
+    push_query(&mut dry_run, "dry_run", "true");
+
+    let RegistrationResult { mut service, warnings } =
+        client.send(Call::post(dry_run).json(body)).await?.json()?;
+    for warning in warnings {
+        output::note(&format!("warning: services.{name}: {warning}"));
+    }
+    if let Some(old) = old {
+        warn_of_unowned_resets(old, &service);
+    }
+
+    if let Some(ids) = entry.instance_ids() {
+        service.instances.retain(|one| ids.contains(&one.id) || one.has_weight_of(SettingOwner::Operator));
+        for RegisteredInstance { id, .. } in service.instances.iter().filter(|one| !ids.contains(&one.id)) {
+            output::note(&format!(
+                "warning: services.{name}: the instance {id} stays, because an operator has set its weight. To remove it: \
+                 message-hub services deregister {name} --instance {id}"
+            ));
+        }
+    } else if let Some(old) = old.filter(|_| service.has("/delivery/mode", "push")) {
+        // Instances that came or went since the registry was read are no change of this file.
+        let previewed = |id: &str| service.instances.iter().find(|new| new.id == id);
+        service.instances =
+            old.instances.iter().map(|old| previewed(&old.id).unwrap_or(old).clone()).collect();
+    }
+    Ok(DesiredService { registration, service })
+}
+
+/// A setting from before the upgrade to 0.6 may be a worker's or an operator's, and not one that was removed
+/// from the file.
+fn warn_of_unowned_resets(old: &RegisteredService, new: &RegisteredService) {
+    let is_reset = |name: &&str| {
+        let has_owner = old.owners.contains_key(*name) || new.owners.contains_key(*name);
+        !has_owner && old.value(name) != new.value(name)
+    };
+    let reset: Vec<_> = Setting::ALL.iter().map(|setting| setting.name()).filter(is_reset).collect();
+
+    // Once a registration or a manifest owns any, these are only defaults that follow from other changes.
+    let is_claimed = old.owners.values().any(|owner| owner != SettingOwner::Operator.into_str());
+    if !is_claimed && !reset.is_empty() {
+        output::note(&format!(
+            "warning: services.{}: the file resets settings that have no owner yet: {}. To keep one, add it to the \
+             file, set it with `services limit`, or let the service register again",
+            new.name,
+            reset.join(", ")
+        ));
+    }
+}
+
+async fn subscription(
+    client: &Client,
+    topic: &ServiceName,
+    service: &ServiceName,
+    filters: &SubscriptionFilters,
+    author: Author<'_>,
+) -> Result<RegisteredSubscription, Error> {
+    let mut body = subscription_body(filters, author.label);
+    body["dry_run"] = true.into();
+    let call =
+        Call::put(author.previewing(true).path(subscription_path(topic, service))).json(body.to_string());
+
+    let preview: RegisteredSubscription = client.send(call).await?.json()?;
+    for warning in &preview.warnings {
+        output::note(&format!("warning: services.{service}.subscriptions.{topic}: {warning}"));
+    }
+    Ok(preview)
+}
+
+async fn schedule(
+    client: &Client,
+    name: &ScheduleName,
+    mut fields: Fields,
+    author: Author<'_>,
+    registry: &Registry,
+) -> Result<DesiredSchedule, Error> {
+    fields.insert("label".to_owned(), json!(author.label));
+    let body = Value::from(fields).to_string();
+    let path = format!("/api/v1/schedules/{name}");
+
+    let previewing = author.previewing(registry.schedules.contains_key(name));
+    let dry_run = previewing.path(format!("{path}?dry_run=true&allow_unregistered=true"));
+    let response = client.send(Call::put(dry_run).json(body.clone())).await?;
+    schedules::print_warnings(&response)?;
+    Ok(DesiredSchedule { schedule: response.json()?, put: Call::put(author.path(path)).json(body) })
+}
