@@ -1,5 +1,6 @@
 //! The one place that prints: data on standard output, everything else on standard error.
 
+use std::fmt::Display;
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use comfy_table::{ContentArrangement, Table, presets};
 use hub_core::error::{chain, code};
 pub(crate) use hub_devtools::{note, printable};
-use hub_types::raw_json::parse_response;
+use hub_types::raw_json::{compact, parse_response};
 use message_hub_client::{Error, Problem};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -84,7 +85,7 @@ impl Output {
         }
 
         let page: Page<T> = deserialize(body)?;
-        print_views(&page.items, columns)?;
+        print_table(&page.items, columns)?;
         page.note_cursor();
         Ok(())
     }
@@ -121,8 +122,7 @@ impl Output {
             return self.raw(body);
         }
 
-        let item: T = deserialize(body)?;
-        print_fields(columns.iter().map(|(title, text)| (*title, text(&item))))
+        print_item_of(&deserialize(body)?, columns)
     }
 
     /// A list within one item, for people: nothing if it is empty.
@@ -149,7 +149,7 @@ impl Output {
         columns: &[ColumnOf<T>],
         document: &Value,
     ) -> Result<(), Failure> {
-        if self.is_table() { print_views(items, columns) } else { self.result(document) }
+        if self.is_table() { print_table(items, columns) } else { self.result(document) }
     }
 
     /// The result of a command that tells people in a note what it has done.
@@ -189,7 +189,8 @@ pub(crate) fn parse(body: &[u8]) -> Result<Value, Error> {
     parse_response(body).map_err(|source| Error::Answer { source })
 }
 
-fn deserialize<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Error> {
+/// Reads the body of a response as a view.
+pub(crate) fn deserialize<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Error> {
     serde_json::from_slice(body).map_err(|source| Error::Answer { source })
 }
 
@@ -204,9 +205,42 @@ fn print_page(page: &Value, columns: &[Column]) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print_views<T>(items: &[T], columns: &[ColumnOf<T>]) -> Result<(), Failure> {
+/// Prints a table with a row for each item.
+pub(crate) fn print_table<T>(items: &[T], columns: &[ColumnOf<T>]) -> Result<(), Failure> {
+    print(items_table(items, columns).as_bytes())
+}
+
+/// Prints a line for each column that has a text.
+pub(crate) fn print_item_of<T>(item: &T, columns: &[ColumnOf<T>]) -> Result<(), Failure> {
+    print_fields(columns.iter().map(|(title, text)| (*title, text(item))))
+}
+
+/// Prints a table below an item, after an empty line; nothing if it has no rows.
+pub(crate) fn print_list_of<T>(items: &[T], columns: &[ColumnOf<T>]) -> Result<(), Failure> {
+    if items.is_empty() {
+        return Ok(());
+    }
+    print(format!("\n{}", items_table(items, columns)).as_bytes())
+}
+
+fn items_table<T>(items: &[T], columns: &[ColumnOf<T>]) -> String {
     let rows = items.iter().map(|item| single_line(columns.iter().map(|(_, text)| text(item))));
-    print(table(columns.iter().map(|(title, _)| *title), rows).as_bytes())
+    table(columns.iter().map(|(title, _)| *title), rows)
+}
+
+/// The cell of an optional value: empty without one.
+pub(crate) fn optional(value: Option<impl Display>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
+}
+
+/// The cell of a list: its items, separated by commas.
+pub(crate) fn joined(items: impl IntoIterator<Item: Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// The cell of a user's JSON: compact, and empty if it is absent or null.
+pub(crate) fn json_cell(json: Option<&RawValue>) -> String {
+    optional(json.map(RawValue::get).filter(|text| *text != "null").map(compact))
 }
 
 /// Prints the table of [`Output::item`].
@@ -215,7 +249,7 @@ pub(crate) fn print_item(item: &Value, columns: &[Column]) -> Result<(), Failure
 }
 
 /// Prints a line for each field that has a text.
-fn print_fields<'a>(fields: impl Iterator<Item = (&'a str, String)>) -> Result<(), Failure> {
+pub(crate) fn print_fields<'a>(fields: impl Iterator<Item = (&'a str, String)>) -> Result<(), Failure> {
     let lines = fields.filter(|(_, text)| !text.is_empty()).map(|(title, text)| vec![title.to_owned(), text]);
     print(table([], lines).as_bytes())
 }

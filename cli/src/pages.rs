@@ -2,13 +2,14 @@
 
 use std::pin::pin;
 
+use bytes::Bytes;
 use indicatif::ProgressBar;
 use message_hub_client::{Call, Client, Error, push_query};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::output::{Column, note};
+use crate::output::{Column, ColumnOf, note};
 use crate::{Exit, Failure, Output};
 
 #[derive(Deserialize, Serialize)]
@@ -46,14 +47,35 @@ pub(crate) async fn read_at_least<T: DeserializeOwned>(
     }
 }
 
-/// Shows one page of `limit` items, and returns how many it has. While the hub's search runs out of time,
-/// this asks again, and shows how far it has got. Ctrl-C shows what is found so far.
+/// Like [`show_search_of`], with columns that are JSON pointers.
 pub(crate) async fn show_search(
     client: &Client,
     output: Output,
     (path, columns): (&str, &[Column]),
     limit: usize,
     cursor: Option<&str>,
+) -> Result<usize, Failure> {
+    search(client, path, limit, cursor, |page| output.page(page, columns)).await
+}
+
+/// Shows one page of `limit` items, and returns how many it has. While the hub's search runs out of time,
+/// this asks again, and shows how far it has got. Ctrl-C shows what is found so far.
+pub(crate) async fn show_search_of<T: DeserializeOwned>(
+    client: &Client,
+    output: Output,
+    (path, columns): (&str, &[ColumnOf<T>]),
+    limit: usize,
+    cursor: Option<&str>,
+) -> Result<usize, Failure> {
+    search(client, path, limit, cursor, |page| output.page_of(page, columns)).await
+}
+
+async fn search(
+    client: &Client,
+    path: &str,
+    limit: usize,
+    cursor: Option<&str>,
+    show: impl FnOnce(&Bytes) -> Result<(), Failure>,
 ) -> Result<usize, Failure> {
     let mut found = read_page(client, path, limit, cursor).await?;
 
@@ -73,7 +95,7 @@ pub(crate) async fn show_search(
     }
     progress.finish_and_clear();
 
-    output.page(&serde_json::to_vec(&found).map_err(Failure::failed)?.into(), columns)?;
+    show(&serde_json::to_vec(&found).map_err(Failure::failed)?.into())?;
     if let Some(time) = &found.searched_to {
         note(&format!("stopped: searched back to {time}"));
         return Err(Failure::Reported(Exit::Partial));
