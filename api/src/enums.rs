@@ -1,7 +1,7 @@
 //! The fields and parameters that have a fixed set of values. Each set is a schema of the OpenAPI document,
 //! which a field names in `value_type`. The sets of shared bodies are in `hub_types`.
 
-use hub_core::{job, outlier, port, saga, schedule, transaction};
+use hub_core::{port, saga, schedule, transaction};
 pub use hub_types::enums::*;
 use strum::VariantNames;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
@@ -30,9 +30,6 @@ fn string_enum(doc: &str, words: &[&str]) -> RefOr<Schema> {
 }
 
 schemas! {
-    /// The state of a job.
-    JobStatus = job::Status::VARIANTS;
-
     /// The limit of a backlog.
     BacklogBound = &["count", "bytes", "age", "scheduled"];
 
@@ -98,9 +95,6 @@ schemas! {
     /// The result of a check.
     CheckStatus = port::CheckStatus::VARIANTS;
 
-    /// Why an instance gets no calls for a while.
-    RestReason = outlier::CooldownCause::VARIANTS;
-
     /// The role of a node.
     NodeRole = port::Role::VARIANTS;
 
@@ -113,7 +107,7 @@ schemas! {
 
 #[cfg(test)]
 mod tests {
-    use hub_core::{delivery, message, registry};
+    use hub_core::{delivery, job, message, registry};
 
     use super::*;
 
@@ -127,7 +121,9 @@ mod tests {
         assert_eq!(KeyForm::WORDS, registry::KeyFormat::VARIANTS);
         assert_eq!(ServiceMode::WORDS, registry::DeliveryMode::VARIANTS);
         assert_eq!(PauseReason::WORDS, registry::PauseCause::VARIANTS);
+        assert_eq!(RestReason::WORDS, hub_core::outlier::CooldownCause::VARIANTS);
         assert_eq!(JobAction::WORDS, job::Action::VARIANTS);
+        assert_eq!(JobStatus::WORDS, job::Status::VARIANTS);
         assert_eq!(AttemptOutcome::WORDS, delivery::AttemptOutcome::VARIANTS);
     }
 }

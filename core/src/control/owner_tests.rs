@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hub_types::service_settings::{ServiceSettings, Setting, SettingsPatch};
+use hub_types::service::{ServiceSettings, Setting, SettingsPatch};
 use proptest::prelude::*;
 
 use super::test_log::{apply_checked, upgraded};

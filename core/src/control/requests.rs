@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_types::service_settings::ServiceSettings;
+use hub_types::service::ServiceSettings;
 use imbl::{OrdMap, Vector};
 use uuid::Uuid;
 

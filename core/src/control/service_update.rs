@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hub_types::enums::{self, SettingOwner};
-use hub_types::service_settings::{ServiceSettings, Setting, SettingsPatch};
+use hub_types::service::{ServiceSettings, Setting, SettingsPatch};
 use serde::{Deserialize, Serialize};
 
 use super::requests::CachedReply;

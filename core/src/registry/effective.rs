@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use hub_types::enums;
-use hub_types::service_settings::{
+use hub_types::service::{
     DeliveryInput, Headers, HealthCheckInput, Metadata, RetryInput, ServiceSettings, Setting,
     TransactionsInput,
 };

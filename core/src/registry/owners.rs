@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hub_types::enums::{DeliveryMode, HealthCheckKind};
-use hub_types::service_settings::{HealthCheckInput, ServiceSettings, Setting};
+use hub_types::service::{HealthCheckInput, ServiceSettings, Setting};
 use serde::{Deserialize, Serialize};
 
 use super::{Service, default_settings};

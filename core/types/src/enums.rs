@@ -94,6 +94,9 @@ enums! {
     /// What a job does with each message.
     JobAction { Replay, Discard, Cancel, Resend, Erase, Backfill }
 
+    /// The state of a job.
+    JobStatus { Running, Waiting, Stopping, Stopped, Finished }
+
     /// What a replay does with a dead letter that would arrive after newer messages of its ordering key.
     OutOfOrder { Send, Skip }
 
@@ -123,6 +126,9 @@ enums! {
 
     /// Health of an instance.
     HealthView { Passing, Warning, Critical }
+
+    /// Why an instance gets no calls for a while.
+    RestReason { RetryAfter, HubFault }
 
     /// Why deliveries to a service are paused.
     PauseReason { Asked, Gone }

@@ -6,7 +6,7 @@ use hub_types::command;
 use hub_types::id::ServiceName;
 use hub_types::message::MessageView;
 use hub_types::raw_json::pretty;
-use hub_types::service_settings::{Setting, SettingsPatch};
+use hub_types::service::{Setting, SettingsPatch};
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 use serde_json::Value as Json;

@@ -8,10 +8,9 @@ use axum::response::Response;
 use hub_core::breaker::Config;
 use hub_core::control::BreakerChange;
 use hub_core::error::{FieldError, code};
-use hub_types::breaker::{BreakerConfigInput, BreakerInput};
+use hub_types::breaker::{BreakerConfigInput, BreakerDetail, BreakerInput};
 
 use super::operate::{authorized_service, breaker_override, propose, read_reason};
-use super::view::BreakerDetail;
 use crate::extract::{Params, read_priority_body};
 use crate::hub::Hub;
 use crate::json::{self, Reader};

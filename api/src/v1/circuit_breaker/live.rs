@@ -8,8 +8,9 @@ use hub_core::control;
 use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::outlier::Cooldown;
 use hub_core::port::PeerWindow;
+use hub_types::breaker::WindowView;
 
-use super::window::WindowView;
+use super::window::window_view;
 use crate::hub::Hub;
 
 /// How long to wait for other nodes: the call must answer promptly even while a node is down.
@@ -18,7 +19,7 @@ const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The windows of all nodes, queried in parallel, sorted by node.
 pub(super) async fn windows(hub: &Hub, state: &control::State, service: &ServiceName) -> Vec<WindowView> {
     let windows = query_nodes(hub, state, service).await;
-    windows.iter().map(|(node, window)| WindowView::new(*node, window)).collect()
+    windows.iter().map(|(node, window)| window_view(*node, window)).collect()
 }
 
 async fn query_nodes(hub: &Hub, state: &control::State, service: &ServiceName) -> Vec<(NodeId, PeerWindow)> {

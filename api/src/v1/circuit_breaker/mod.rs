@@ -15,15 +15,9 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub(super) use config::{read_settings, with_api_field_name};
-pub use event::{BreakerEvent, BreakerEvents, EventSource, EventWhy};
 pub(super) use live::ejected_instances;
 pub(super) use operate::end_cooldowns;
-pub use view::{
-    BreakerBacklog, BreakerConfigView, BreakerDetail, BreakerPage, BreakerView, EffectiveState, ModeView,
-    ProbeView, StandView, StateView, VoteView,
-};
-pub use watch::BreakersWatch;
-pub use window::{CauseView, CountsView, RestView, WindowStatus, WindowView};
+pub(super) use view::effective_state;
 
 use crate::hub::Hub;
 

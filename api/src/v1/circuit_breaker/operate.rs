@@ -13,11 +13,10 @@ use hub_core::control::{BreakerChange, BreakerCommand, Command, Reply};
 use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
 use hub_core::port::Consistency;
-use hub_types::breaker::{ModeInput, ResetInput};
+use hub_types::breaker::{BreakerDetail, ModeInput, ResetInput};
 
 use super::live::ejected_instances;
 use super::read::{detail, record};
-use super::view::BreakerDetail;
 use crate::extract::{Params, has_no_body, if_match, read_priority_body, reject_untyped_body, service_name};
 use crate::hub::Hub;
 use crate::json::{self, Reader};

@@ -9,10 +9,11 @@ use hub_core::access::Scope;
 use hub_core::breaker::Record;
 use hub_core::control;
 use hub_core::id::ServiceName;
+use hub_types::breaker::{BreakerDetail, BreakerEvents, BreakerPage, StateView};
 
-use super::event::BreakerEvents;
+use super::event::events_view;
 use super::live::windows;
-use super::view::{BreakerDetail, BreakerPage, BreakerView, StateView};
+use super::view::{breaker_view, detail_view, state_view};
 use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
 use crate::middleware::SkipNotModified;
@@ -27,7 +28,7 @@ pub(super) const READERS: [Scope; 3] = [Scope::ServicesRead, Scope::BreakersAdmi
 /// Reads the `state` parameter.
 pub(super) fn state_filter(params: &mut Params) -> Option<StateView> {
     let word = params.text("state")?;
-    let state = StateView::parse(&word);
+    let state = word.parse().ok();
     if state.is_none() {
         params.invalid("`state` must be closed, open or half_open");
     }
@@ -71,9 +72,9 @@ pub(super) async fn list(
     // Every service that is pushed to has a breaker, even if it has never changed.
     let (items, next_cursor) = page.page(state, |service| {
         let record = record(state, &service.name);
-        let fits = wanted_state.is_none_or(|wanted_state| StateView::from(record.state()) == wanted_state);
+        let fits = wanted_state.is_none_or(|wanted_state| state_view(record.state()) == wanted_state);
         (fits && reach.includes(&service.name) && service.is_pushed())
-            .then(|| BreakerView::new(&service.name, &record, state, now))
+            .then(|| breaker_view(&service.name, &record, state, now))
     });
     Ok(control_read.respond(&hub, Json(BreakerPage { items, next_cursor })))
 }
@@ -107,7 +108,7 @@ pub(super) async fn detail(
     let backlog = hub.store_call(hub.deadline(), hub.store.backlog(name));
     let (backlog, windows) = futures::join!(backlog, windows(hub, state, name));
     let backlog = backlog.inspect_err(|error| tracing::debug!(%error, service = %name, "no backlog")).ok();
-    BreakerDetail::new(name, record, state, windows, backlog.as_ref(), hub.clock.now())
+    detail_view(name, record, state, windows, backlog.as_ref(), hub.clock.now())
 }
 
 /// Show a circuit breaker
@@ -164,7 +165,7 @@ pub(super) async fn events(
     params: Params,
 ) -> Result<Response, Problem> {
     let (control_read, _, record) = find_breaker(&hub, &caller, &service, params).await?;
-    let mut response = control_read.respond(&hub, Json(BreakerEvents::from(&*record)));
+    let mut response = control_read.respond(&hub, Json(events_view(&record)));
     set_etag(response.headers_mut(), record.epoch);
     Ok(response)
 }

@@ -11,24 +11,14 @@ use hub_core::hash::StableHash;
 use hub_core::id::ServiceName;
 use hub_core::port::Clock;
 use hub_core::time::Timestamp;
-use serde::Serialize;
-use utoipa::ToSchema;
+use hub_types::breaker::{BreakersWatch, StateView};
 
 use super::read::{READERS, state_filter};
-use super::view::{BreakerView, StateView};
+use super::view::{breaker_view, state_view};
 use crate::extract::{Caller, HalfClose, Params};
 use crate::hub::{Hub, WatchTopic};
 use crate::problem::Problem;
 use crate::v1::watch::{WatchQuery, WatchSource, watch as respond};
-
-/// The breakers that have ever changed and match the filter, at one log index.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct BreakersWatch {
-    /// The `index` for the next call; also the `id` of an event.
-    pub index: u64,
-    /// The breakers, sorted by service.
-    pub items: Vec<BreakerView>,
-}
 
 struct BreakerWatchSource {
     state_filter: Option<StateView>,
@@ -42,7 +32,7 @@ impl BreakerWatchSource {
     ) -> impl Iterator<Item = (&'a ServiceName, &'a Arc<Record>)> {
         let wanted_state = self.state_filter;
         let fits = move |record: &Record| {
-            wanted_state.is_none_or(|wanted_state| StateView::from(record.state()) == wanted_state)
+            wanted_state.is_none_or(|wanted_state| state_view(record.state()) == wanted_state)
         };
         state.breakers.iter().filter(move |(_, record)| fits(record))
     }
@@ -65,7 +55,7 @@ impl WatchSource for BreakerWatchSource {
     fn view(&self, state: &control::State) -> BreakersWatch {
         let now = self.clock.now();
         let view =
-            |(service, record): (&ServiceName, &Arc<Record>)| BreakerView::new(service, record, state, now);
+            |(service, record): (&ServiceName, &Arc<Record>)| breaker_view(service, record, state, now);
         BreakersWatch { index: state.revision, items: self.matching(state).map(view).collect() }
     }
 }

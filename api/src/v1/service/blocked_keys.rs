@@ -6,13 +6,11 @@ use axum::Json;
 use axum::extract::{Path, State};
 use hub_core::access::Scope;
 use hub_core::error::code;
-use hub_core::id::{MessageId, ServiceName};
+use hub_core::id::ServiceName;
 use hub_core::message::{BlockCause, BlockedKey};
 use hub_core::time::Timestamp;
 use hub_types::command;
-use serde::Serialize;
-use serde_with::skip_serializing_none;
-use utoipa::ToSchema;
+use hub_types::service::{BlockedKeyList, BlockedKeyView};
 
 use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
@@ -21,58 +19,23 @@ use crate::problem::Problem;
 
 const MAX_KEYS: u32 = 100;
 
-/// The blocked ordering keys of a service.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct BlockedKeyList {
-    /// At most 100, the longest blocked first.
-    items: Vec<BlockedKeyView>,
-    /// Whether more keys are blocked.
-    more: bool,
-}
-
-/// An ordering key that makes no progress.
-#[skip_serializing_none]
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct BlockedKeyView {
-    /// The key.
-    ordering_key: String,
-    /// The message that blocks it.
-    #[schema(value_type = String, format = "uuid")]
-    head: MessageId,
-    /// `dead_letter`, `lease`, `retry`, or `late_ack`: the head is delivered, but a consumer may still work
-    /// on it.
-    cause: &'static str,
-    /// The number of the head's last attempt, unless it is a dead letter.
-    attempt: Option<u32>,
-    /// Since when the key is blocked.
-    since: Timestamp,
-    /// When the lease ends, the retry is due, or the dead letter expires.
-    until: Option<Timestamp>,
-    /// How many messages wait behind the head. Counting stops at 10,000.
-    waiting: u64,
-    /// A command that lets the key go on, or shows why its head fails.
-    action: String,
-}
-
-impl BlockedKeyView {
-    fn new(blocked: BlockedKey, now: Timestamp) -> Self {
-        let BlockedKey { key, head, cause, attempt, blocked_for, until, waiting } = blocked;
-        let action = match cause {
-            BlockCause::DeadLetter => command::dead_letters_replay(head),
-            BlockCause::Lease => command::messages_nack(head, attempt.unwrap_or_default()),
-            BlockCause::Retry => command::messages_get(head),
-            BlockCause::LateAck => command::messages_ack(head),
-        };
-        Self {
-            ordering_key: key,
-            head,
-            cause: cause.into_str(),
-            attempt,
-            since: now.minus(blocked_for),
-            until,
-            waiting,
-            action,
-        }
+fn blocked_key_view(blocked: BlockedKey, now: Timestamp) -> BlockedKeyView {
+    let BlockedKey { key, head, cause, attempt, blocked_for, until, waiting } = blocked;
+    let action = match cause {
+        BlockCause::DeadLetter => command::dead_letters_replay(head),
+        BlockCause::Lease => command::messages_nack(head, attempt.unwrap_or_default()),
+        BlockCause::Retry => command::messages_get(head),
+        BlockCause::LateAck => command::messages_ack(head),
+    };
+    BlockedKeyView {
+        ordering_key: key,
+        head,
+        cause: cause.into_str().into(),
+        attempt,
+        since: now.minus(blocked_for),
+        until,
+        waiting,
+        action,
     }
 }
 
@@ -108,7 +71,7 @@ pub(super) async fn list(
 
     let now = hub.clock.now();
     let more = keys.len() > MAX_KEYS as usize;
-    let items = keys.into_iter().take(MAX_KEYS as usize).map(|key| BlockedKeyView::new(key, now)).collect();
+    let items = keys.into_iter().take(MAX_KEYS as usize).map(|key| blocked_key_view(key, now)).collect();
     Ok(Json(BlockedKeyList { items, more }))
 }
 

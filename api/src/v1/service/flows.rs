@@ -5,10 +5,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use hub_core::error::code;
-use hub_types::message::WaitingFor;
-use serde::Serialize;
-use serde_with::skip_serializing_none;
-use utoipa::ToSchema;
+use hub_types::service::{WaitingFlow, WaitingFlowList};
 
 use super::blocked_keys::readable_target;
 use crate::extract::{Caller, Params};
@@ -18,29 +15,6 @@ use crate::problem::Problem;
 use crate::v1::held_back_tenants::HeldBackTenants;
 
 const MAX_FLOWS: usize = 10;
-
-/// The flows with the most messages that wait for a service.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct WaitingFlowList {
-    /// At most 10, the largest first.
-    items: Vec<WaitingFlow>,
-    /// Whether the figures come from a random sample, which misses small flows.
-    estimated: bool,
-}
-
-/// The messages of one sender and one tenant.
-#[skip_serializing_none]
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct WaitingFlow {
-    /// The sender.
-    sender_service: String,
-    /// The tenant; left out for the messages that have none.
-    tenant: Option<String>,
-    /// How many are open, and neither being delivered nor scheduled for later.
-    waiting: u64,
-    /// Set while its tenant is paused, or at its limit.
-    waiting_for: Option<WaitingFor>,
-}
 
 /// List the largest flows
 ///

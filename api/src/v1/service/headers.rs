@@ -9,7 +9,7 @@ use hub_core::error::FieldError;
 use hub_core::id::ServiceName;
 use hub_core::json;
 use hub_core::registry::Service;
-use hub_types::service_settings::{ServiceSettings, Setting};
+use hub_types::service::{ServiceSettings, Setting};
 
 /// Shown in place of a value that the caller may not see.
 const HIDDEN: &str = "(hidden)";

@@ -7,7 +7,7 @@ use hub_core::error::FieldError;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::{CheckKind, MAX_INSTANCES, Service, TargetUrl, UrlError};
 use hub_types::enums::{HealthCheckKind, SettingOwner};
-use hub_types::service_settings::{Metadata, ServiceSettings, SettingsPatch};
+use hub_types::service::{Metadata, ServiceSettings, SettingsPatch};
 use serde_json::value::RawValue;
 
 use super::settings_input;

@@ -13,11 +13,13 @@ use hub_core::id::ServiceName;
 use hub_core::port::Consistency;
 use hub_core::registry::{CheckKind, Service};
 use hub_types::enums::ServiceStatus;
-use hub_types::service_view::{ServicePage, ServiceView};
+use hub_types::service::{
+    BacklogView, HealthSummaryPage, RoutesView, ServiceHealth, ServicePage, ServiceView,
+};
 
-use super::health_view::{HealthSummary, HealthSummaryPage, ServiceHealth, service_status};
+use super::health_view::{health_summary, health_view, service_status};
 use super::last_checks::LastChecks;
-use super::view::{BacklogView, RoutesView, service_view};
+use super::view::{backlog_view, routes_view, service_view};
 use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
 use crate::middleware::SkipNotModified;
@@ -184,7 +186,7 @@ pub(super) async fn routes(
     params: Params,
 ) -> Result<Response, Problem> {
     let (control_read, service) = find_service(&hub, &caller, &name, params).await?;
-    Ok(control_read.respond(&hub, Json(RoutesView::from(&*service))))
+    Ok(control_read.respond(&hub, Json(routes_view(&service))))
 }
 
 /// Show a service's health
@@ -213,13 +215,8 @@ pub(super) async fn health(
         LastChecks::fetch(&hub, &service.name),
         hub.cached_stats()
     );
-    let view = ServiceHealth::new(
-        (&service, &control_read.state),
-        &checks,
-        &resting.instances,
-        &stats,
-        hub.clock.now(),
-    );
+    let view =
+        health_view(&service, &control_read.state, &checks, &resting.instances, &stats, hub.clock.now());
     Ok(control_read.respond(&hub, Json(view)))
 }
 
@@ -243,8 +240,7 @@ pub(super) async fn health_of_all(
     caller: Caller,
     params: Params,
 ) -> Result<Response, Problem> {
-    let show = |service: &Service, state: &control::State| HealthSummary::from((service, state));
-    let (control_read, items, next_cursor) = page(&hub, &caller, params, show).await?;
+    let (control_read, items, next_cursor) = page(&hub, &caller, params, health_summary).await?;
     Ok(control_read.respond(&hub, Json(HealthSummaryPage { items, next_cursor })))
 }
 
@@ -280,7 +276,7 @@ pub(super) async fn backlog(
     };
     let (backlog, due, scheduled) = hub.store_call(deadline, counts).await.map_err(read_problem)?;
     let state = hub.view.current();
-    let view = BacklogView::new(&name, &backlog, due, scheduled, &state, hub.clock.now());
+    let view = backlog_view(&name, &backlog, due, scheduled, &state, hub.clock.now());
 
     let has_work = view.depth > 0 || view.open_sagas > 0 || !view.schedules.is_empty();
     let is_known = has_work || view.accepted_total > 0 || state.services.contains_key(&name);

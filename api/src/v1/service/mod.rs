@@ -24,14 +24,9 @@ use std::sync::Arc;
 
 pub(super) use self::blocked_keys::readable_target;
 pub(super) use health_view::service_status;
-pub use health_view::{
-    HealthSummary, HealthSummaryPage, InstanceCheck, InstanceHealth, InstanceRest, ServiceHealth,
-};
 pub(super) use list::Filter as ServiceFilter;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
-pub use view::{BacklogView, Route, RoutesView, SecretView, TestView};
-pub use watch::{ServiceChanges, ServicesWatch};
 
 use crate::hub::Hub;
 

@@ -10,8 +10,7 @@ use hub_core::access::Scope;
 use hub_core::control::{Command, ServiceChange};
 use hub_core::id::ServiceName;
 use hub_core::port::RetryScope;
-use hub_types::service::MaintenanceInput;
-use hub_types::service_view::ServiceView;
+use hub_types::service::{MaintenanceInput, ServiceView};
 
 use super::command::{
     ServiceRequest, authorized_service, if_match_only, instance_id, service_change_response,

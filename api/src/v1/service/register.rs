@@ -12,9 +12,7 @@ use hub_core::control::{self, Command, Reply, ServiceUpdate, SettingsChange};
 use hub_core::error::code;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::{CheckKind, MAX_INSTANCES, MAX_SERVICES, Service};
-use hub_types::service::RegistrationInput;
-use hub_types::service_settings::ServiceSettings;
-use hub_types::service_view::RegisteredView;
+use hub_types::service::{RegisteredView, RegistrationInput, ServiceSettings};
 
 use super::command::{authorized_service, service_change_response};
 use super::heartbeat::count_as_heartbeat;

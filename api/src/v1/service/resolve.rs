@@ -4,7 +4,7 @@ use axum::http::HeaderMap;
 use hub_core::control::{Registration, ResolvedUpdate, ServiceUpdate, SettingsChange, State};
 use hub_core::error::{FieldError, code};
 use hub_core::registry::{KeyOrdering, Service, TargetUrl};
-use hub_types::service_settings::SettingsPatch;
+use hub_types::service::SettingsPatch;
 
 use super::headers;
 use crate::extract::{IfMatch, if_match, if_none_match_any};

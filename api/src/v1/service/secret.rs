@@ -8,10 +8,9 @@ use axum::response::Response;
 use hub_core::control::{Refusal, ServiceChange};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_types::service::SecretInput;
+use hub_types::service::{SecretInput, SecretView};
 
 use super::command::{ServiceRequest, authorized_service, service_change_response};
-use super::view::SecretView;
 use crate::extract::{Params, if_match, is_json, read_optional_body, reject_untyped_body};
 use crate::hub::Hub;
 use crate::json;
@@ -78,7 +77,7 @@ pub(super) async fn rotate_secret(
         return Err(Refusal::RequestReused.into());
     }
     let previous_valid_until = service.secrets.iter().filter_map(|held| held.valid_until).max();
-    let view = SecretView { secret, previous_valid_until, revision: service.revision };
+    let view = SecretView { secret: secret.to_string(), previous_valid_until, revision: service.revision };
     let mut response = service_change_response(&hub, index, service.revision, view);
     let no_store = axum::http::HeaderValue::from_static("no-store");
     response.headers_mut().insert(axum::http::header::CACHE_CONTROL, no_store);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use hub_core::registry::{DeliverySettings, MAX_METADATA_BYTES};
 use hub_types::consumer::MAX_ATTEMPT_TIMEOUT_MS;
 use hub_types::enums::{DeliveryMode, HealthCheckKind, UnknownWord};
-use hub_types::service_settings::{
+use hub_types::service::{
     DeliveryInput, Headers, HealthCheckInput, Metadata, RetryInput, ServiceSettings, Setting, SettingsPatch,
     TransactionsInput,
 };

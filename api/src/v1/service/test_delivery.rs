@@ -14,9 +14,9 @@ use hub_core::message::{Draft, MessageInput, NewMessage, Record, Status};
 use hub_core::port::{AcceptMode, CancelOutcome, Consistency};
 use hub_core::registry::{PauseCause, Service};
 use hub_core::time::Timestamp;
+use hub_types::service::TestView;
 
 use super::command::authorized_service;
-use super::view::TestView;
 use crate::extract::Params;
 use crate::hub::Hub;
 use crate::port_errors::read_problem;

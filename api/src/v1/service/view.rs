@@ -1,7 +1,6 @@
-//! Services as the API shows them. Only the two responses that create a secret include one.
+//! Converts services and their backlogs to their views.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::access::Principal;
@@ -11,17 +10,13 @@ use hub_core::port::{Backlog, BacklogSize};
 use hub_core::registry::{Instance, OwnedSettings, Service};
 use hub_core::time::Timestamp;
 use hub_types::enums::{HealthCheckKind, HealthView};
-use hub_types::service_settings::ServiceSettings;
-use hub_types::service_view::{
-    DeliveryView, HealthCheckView, InstanceView, RetryView, ServiceView, TransactionsView,
+use hub_types::service::{
+    BacklogView, DeliveryView, HealthCheckView, InstanceView, RetryView, Route, RoutesView, ServiceSettings,
+    ServiceView, TransactionsView,
 };
-use serde::Serialize;
-use serde_with::skip_serializing_none;
-use utoipa::ToSchema;
 
 use super::headers;
 use super::health_view::{health_since, instance_health, pause_view, service_status};
-use crate::v1::message::AttemptView;
 use crate::v1::owners;
 
 /// The service as `caller` may see it.
@@ -113,142 +108,47 @@ fn overridden(owned: &OwnedSettings, shows_values: bool) -> BTreeMap<String, Ser
     shown
 }
 
-/// A new signing secret.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct SecretView {
-    /// The secret. Shown only in this answer.
-    #[schema(example = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")]
-    pub secret: Arc<str>,
-    /// Until when deliveries are also signed with the previous secrets; absent if there were none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub previous_valid_until: Option<Timestamp>,
-    /// The service's revision.
-    pub revision: u64,
-}
-
-/// The instances that may be called.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct RoutesView {
-    /// The service.
-    pub service: String,
-    /// Whether so few instances look healthy that all are shown.
-    pub protected: bool,
-    /// The instances, healthy ones first.
-    pub instances: Vec<Route>,
-}
-
-/// An instance that may be called.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Route {
-    /// The instance.
-    pub id: String,
-    /// Its base URL.
-    pub url: String,
-    /// Its share of the calls.
-    pub weight: u16,
-    /// The result of the checks.
-    pub health: HealthView,
-}
-
-impl From<&Service> for RoutesView {
-    fn from(service: &Service) -> Self {
-        let route = |instance: &Instance| Route {
-            id: instance.id.to_string(),
-            url: instance.url.to_string(),
-            weight: instance.weight,
-            health: instance.health.into(),
-        };
-        let mut instances: Vec<&Instance> = service.deliverable().collect();
-        // In protected mode, the dead ones are among them.
-        instances.sort_by_key(|instance| !instance.is_available());
-        Self {
-            service: service.name.to_string(),
-            protected: service.is_protected(),
-            instances: instances.into_iter().map(route).collect(),
-        }
+pub(super) fn routes_view(service: &Service) -> RoutesView {
+    let route = |instance: &Instance| Route {
+        id: instance.id.to_string(),
+        url: instance.url.to_string(),
+        weight: instance.weight,
+        health: HealthView::from(instance.health).into_str().into(),
+    };
+    let mut instances: Vec<&Instance> = service.deliverable().collect();
+    // In protected mode, the dead ones are among them.
+    instances.sort_by_key(|instance| !instance.is_available());
+    RoutesView {
+        service: service.name.to_string(),
+        protected: service.is_protected(),
+        instances: instances.into_iter().map(route).collect(),
     }
 }
 
-/// The backlog of a service, from counters.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct BacklogView {
-    /// The service.
-    pub service: String,
-    /// Open messages: waiting, retrying or being delivered.
-    pub depth: u64,
-    /// Bytes of their contents and metadata.
-    pub bytes: u64,
-    /// Open messages that are being delivered.
-    pub in_flight: u64,
-    /// Open messages that workers have, or could take now. While the service is paused, only those that they
-    /// have.
-    #[schema(required = false)]
-    pub due: u64,
-    /// Open messages that their senders have scheduled for later.
-    #[schema(required = false)]
-    pub scheduled: u64,
-    /// When the oldest open message was accepted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub oldest: Option<Timestamp>,
-    /// Age of the oldest open message, in seconds; 0 if there is none.
-    pub oldest_age_s: f64,
-    /// Messages accepted since the store was created.
-    pub accepted_total: u64,
-    /// Messages delivered since the store was created.
-    pub delivered_total: u64,
-    /// Current number of dead letters.
-    pub dead_letters: u64,
-    /// Open sagas that may still send it an action or a compensation.
-    #[schema(required = false)]
-    pub open_sagas: usize,
-    /// The schedules that send to it.
-    #[schema(required = false)]
-    pub schedules: Vec<String>,
-}
-
-impl BacklogView {
-    /// The backlog of `service` at `now`.
-    #[must_use]
-    pub fn new(
-        service: &ServiceName,
-        backlog: &Backlog,
-        due: u64,
-        scheduled: BacklogSize,
-        state: &control::State,
-        now: Timestamp,
-    ) -> Self {
-        let age = backlog.oldest.map_or(Duration::ZERO, |oldest| now.since(oldest));
-        Self {
-            service: service.to_string(),
-            depth: backlog.depth,
-            bytes: backlog.bytes,
-            in_flight: backlog.in_flight,
-            due: if state.withholds_messages(service) { backlog.in_flight } else { due },
-            scheduled: scheduled.count,
-            oldest: backlog.oldest,
-            oldest_age_s: age.as_secs_f64(),
-            accepted_total: backlog.accepted_total,
-            delivered_total: backlog.delivered_total,
-            dead_letters: backlog.dead_letters,
-            open_sagas: state.sagas.needing(service).count(),
-            schedules: state.schedules_to(service).map(|schedule| schedule.name.to_string()).collect(),
-        }
+pub(super) fn backlog_view(
+    service: &ServiceName,
+    backlog: &Backlog,
+    due: u64,
+    scheduled: BacklogSize,
+    state: &control::State,
+    now: Timestamp,
+) -> BacklogView {
+    let age = backlog.oldest.map_or(Duration::ZERO, |oldest| now.since(oldest));
+    BacklogView {
+        service: service.to_string(),
+        depth: backlog.depth,
+        bytes: backlog.bytes,
+        in_flight: backlog.in_flight,
+        due: if state.withholds_messages(service) { backlog.in_flight } else { due },
+        scheduled: scheduled.count,
+        oldest: backlog.oldest,
+        oldest_age_s: age.as_secs_f64(),
+        accepted_total: backlog.accepted_total,
+        delivered_total: backlog.delivered_total,
+        dead_letters: backlog.dead_letters,
+        open_sagas: state.sagas.needing(service).count(),
+        schedules: state.schedules_to(service).map(|schedule| schedule.name.to_string()).collect(),
     }
-}
-
-/// The result of a test message.
-#[skip_serializing_none]
-#[derive(Debug, Serialize, ToSchema)]
-pub struct TestView {
-    /// The test message.
-    pub message_id: String,
-    /// Its state when the wait ended.
-    #[schema(value_type = crate::enums::MessageStatus)]
-    pub status: String,
-    /// The attempt; absent if there was none, because deliveries are paused or no instance can get them.
-    pub attempt: Option<AttemptView>,
-    /// Why there was no attempt, or what was wrong with it.
-    pub error: Option<String>,
 }
 
 #[cfg(test)]
@@ -269,7 +169,7 @@ mod tests {
             let id: InstanceId = id.parse().unwrap();
             service.instances.insert(id.clone(), Instance { id, health, ..only.clone() });
         }
-        let routes = RoutesView::from(&service);
+        let routes = routes_view(&service);
         let ids: Vec<&str> = routes.instances.iter().map(|route| &*route.id).collect();
         assert_eq!((routes.protected, ids), (true, vec!["d", "a", "b", "c"]));
     }

@@ -4,7 +4,7 @@ use hub_core::concurrency::Shares;
 use hub_core::control::{ServiceUpdate, State, WeightChange};
 use hub_core::registry::{DeliverySettings, Service};
 use hub_types::enums::SettingOwner;
-use hub_types::service_settings::{Setting, SettingsPatch};
+use hub_types::service::{Setting, SettingsPatch};
 
 use crate::hub::Hub;
 use crate::v1::owners::{NOT_LASTING, does_not_apply, stays};

@@ -11,9 +11,7 @@ use hub_core::hash::StableHash;
 use hub_core::id::ServiceName;
 use hub_core::registry::Service;
 use hub_types::enums::ServiceStatus;
-use hub_types::service_view::ServiceView;
-use serde::Serialize;
-use utoipa::ToSchema;
+use hub_types::service::{ServiceChanges, ServicesWatch};
 
 use super::health_view::service_status;
 use super::list::{Filter, READERS};
@@ -23,27 +21,6 @@ use crate::hub::{Hub, WatchTopic};
 use crate::problem::Problem;
 use crate::sse::accepts_event_stream;
 use crate::v1::watch::{WatchQuery, WatchSource, watch as respond};
-
-/// The services that match the filter, at one log index.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ServicesWatch {
-    /// The `index` for the next call; also the `id` of an event.
-    pub index: u64,
-    /// The services, sorted by name.
-    pub items: Vec<ServiceView>,
-}
-
-/// What has changed since the event before.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ServiceChanges {
-    /// The log index; also the `id` of the event.
-    pub index: u64,
-    /// Services that are new or have changed, sorted by name.
-    pub changed: Vec<ServiceView>,
-    /// The names of services that are gone, or no longer match the filter.
-    #[schema(value_type = Vec<String>)]
-    pub removed: Vec<ServiceName>,
-}
 
 struct ServiceWatchSource {
     filter: Filter,

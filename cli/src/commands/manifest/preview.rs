@@ -2,7 +2,7 @@
 
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_types::enums::SettingOwner;
-use hub_types::service_settings::Setting;
+use hub_types::service::Setting;
 use message_hub_client::{Call, Client, Error, push_query};
 use serde::Deserialize;
 use serde_json::{Value, json};

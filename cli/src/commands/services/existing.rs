@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use hub_core::registry::TargetUrl;
-use hub_types::service::InstanceInput;
-use hub_types::service_view::ServiceView;
+use hub_types::service::{InstanceInput, ServiceView};
 use message_hub_client::{Answer, Call, Client, Error, segment, source};
 
 use super::BASE;

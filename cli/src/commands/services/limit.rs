@@ -3,7 +3,7 @@
 use clap::ArgGroup;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::ServiceName;
-use hub_types::service_settings::SettingsPatch;
+use hub_types::service::SettingsPatch;
 use message_hub_client::{Call, Client};
 
 use super::existing::ExistingService;

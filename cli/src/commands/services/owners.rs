@@ -4,7 +4,7 @@
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap_complete::ArgValueCompleter;
 use hub_core::id::{InstanceId, ServiceName};
-use hub_types::service_settings::{Setting, SettingsPatch};
+use hub_types::service::{Setting, SettingsPatch};
 use message_hub_client::{Answer, Call, Client};
 use serde_json::{Value, json};
 

@@ -3,8 +3,10 @@
 use hub_core::id::ServiceName;
 use hub_core::registry::{TargetUrl, needs_push};
 use hub_types::enums::{DeliveryMode, HealthCheckKind, KeyOrdering};
-use hub_types::service::{InstanceInput, RegistrationInput};
-use hub_types::service_settings::{DeliveryInput, HealthCheckInput, ServiceSettings, Setting, SettingsPatch};
+use hub_types::service::{
+    DeliveryInput, HealthCheckInput, InstanceInput, RegistrationInput, ServiceSettings, Setting,
+    SettingsPatch,
+};
 use message_hub_client::{Answer, Call, Client};
 use serde_json::{Value, json};
 use url::Url;

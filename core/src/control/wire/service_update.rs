@@ -1,6 +1,6 @@
 //! The last version of a registration in the log, with [tagged fields](super::tagged).
 
-use hub_types::service_settings::SettingsPatch;
+use hub_types::service::SettingsPatch;
 use prost::{Message, Oneof};
 
 use super::KIND_REGISTER;

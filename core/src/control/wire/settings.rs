@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use hub_types::breaker::BreakerInput;
-use hub_types::service_settings::{
+use hub_types::service::{
     DeliveryInput, Headers, HealthCheckInput, Metadata, RetryInput, ServiceSettings, TransactionsInput,
 };
 use prost::Message;

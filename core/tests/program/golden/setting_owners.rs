@@ -8,7 +8,7 @@ use hub_core::control::{
 use hub_core::port::{Entry, MemoryMachine as _};
 use hub_core::registry::Health;
 use hub_types::enums::SettingOwner;
-use hub_types::service_settings::{ServiceSettings, Setting, SettingsPatch};
+use hub_types::service::{ServiceSettings, Setting, SettingsPatch};
 
 use super::{at, golden, instance_id, name, secret, submitted};
 

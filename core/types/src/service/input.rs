@@ -3,8 +3,8 @@
 use serde::Serialize;
 use serde_with::skip_serializing_none;
 
+use super::ServiceSettings;
 use crate::id::InstanceId;
-use crate::service_settings::ServiceSettings;
 
 /// A service to register, or to update. `{"name", "url"}` is enough.
 #[skip_serializing_none]

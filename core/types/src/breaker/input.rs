@@ -82,32 +82,3 @@ pub struct BreakerInput {
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 86_400))]
     pub max_open_s: Option<u32>,
 }
-
-/// The settings of a breaker.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct BreakerSettings {
-    /// How long the breaker first stays open, in seconds.
-    pub reset_timeout_s: u32,
-    /// Consecutive failures that make a node call the target unhealthy. A 500 or a timeout counts once for
-    /// each message.
-    pub failure_threshold: u32,
-    /// Window over which rates are measured, in seconds.
-    pub window_s: u32,
-    /// Minimum number of calls in the window before rates count.
-    pub min_calls: u32,
-    /// Share of failed calls in the window that makes a node call the target unhealthy.
-    /// A 500, a timeout or a 429 does not count as failed here.
-    #[cfg_attr(feature = "openapi", schema(example = 0.5))]
-    pub failure_rate: f64,
-    /// A call that takes longer than this is slow, in milliseconds. If absent, no call is slow.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub slow_ms: Option<u32>,
-    /// Share of slow calls in the window that makes a node call the target unhealthy.
-    #[cfg_attr(feature = "openapi", schema(example = 0.8))]
-    pub slow_rate: f64,
-    /// Probes that must succeed before the breaker closes.
-    pub success_threshold: u32,
-    /// The longest time the breaker stays open, in seconds.
-    pub max_open_s: u32,
-}

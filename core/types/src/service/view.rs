@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::ServiceSettings;
 use crate::breaker::BreakerSettings;
-use crate::service_settings::ServiceSettings;
+use crate::id::ServiceName;
 use crate::time::Timestamp;
 
 /// A service.
@@ -241,4 +242,41 @@ pub struct ServicePage {
     /// Where the next page starts; null at the end.
     #[cfg_attr(feature = "openapi", schema(required = true))]
     pub next_cursor: Option<String>,
+}
+
+/// The services that match the filter, at one log index.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ServicesWatch {
+    /// The `index` for the next call; also the `id` of an event.
+    pub index: u64,
+    /// The services, sorted by name.
+    pub items: Vec<ServiceView>,
+}
+
+/// What has changed since the event before.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ServiceChanges {
+    /// The log index; also the `id` of the event.
+    pub index: u64,
+    /// Services that are new or have changed, sorted by name.
+    pub changed: Vec<ServiceView>,
+    /// The names of services that are gone, or no longer match the filter.
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<String>))]
+    pub removed: Vec<ServiceName>,
+}
+
+/// A new signing secret.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct SecretView {
+    /// The secret. Shown only in this answer.
+    #[cfg_attr(feature = "openapi", schema(example = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"))]
+    pub secret: String,
+    /// Until when deliveries are also signed with the previous secrets; absent if there were none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous_valid_until: Option<Timestamp>,
+    /// The service's revision.
+    pub revision: u64,
 }

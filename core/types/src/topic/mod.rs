@@ -1,0 +1,7 @@
+//! The bodies of the routes under `/api/v1/topics`.
+
+mod input;
+mod view;
+
+pub use input::{SubscriptionInput, TopicInput};
+pub use view::{BackfillPreview, BackfillView, SubscriptionValues, SubscriptionView, TopicPage, TopicView};
