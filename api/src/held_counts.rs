@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use hub_core::backlog::{BacklogBound, BacklogLimits, BacklogSize};
 use hub_core::id::ServiceName;
 use hub_core::message::NewMessage;
-use hub_core::port::{BacklogBound, BacklogLimits, BacklogSize};
 
 /// How long a count is used.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(1);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use hub_core::backlog::BacklogLimits;
 use hub_core::limit::Rates;
 use hub_core::message::Limits;
-use hub_core::port::BacklogLimits;
 use hub_core::saga;
 use hub_core::time::Timestamp;
 

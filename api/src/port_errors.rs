@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use hub_core::access::{Denial, Scope};
+use hub_core::backlog::BacklogBound;
 use hub_core::breaker::Refused;
 use hub_core::control::Refusal;
 use hub_core::error::{FieldError, code};
 use hub_core::job::MAX_RUNNING;
 use hub_core::ownership::Conflict;
-use hub_core::port::{AcceptRefusal, BacklogBound, ClusterError, ProposeError, ReadError, StoreError};
+use hub_core::port::{AcceptRefusal, ClusterError, ProposeError, ReadError, StoreError};
 use hub_core::registry::DeliveryMode;
 use hub_core::topic::MAX_SUBSCRIBERS;
 use hub_core::transaction::{self, MAX_PARTICIPANT_METADATA_TOTAL};

@@ -1,7 +1,6 @@
 //! One text for all ways to write the same JSON value. It serves to compare values, and is never sent.
 
 use crate::json;
-use crate::message::Limits;
 
 /// The same for any blanks, order of members, escapes, and notation of numbers. Text that is not JSON stays
 /// as it is. Idempotency keys depend on the result, so it must not change.
@@ -19,7 +18,7 @@ pub fn canonical_with_unix_line_ends(text: &str) -> String {
 
 fn rewrite(text: &str, map_string: fn(String) -> String) -> String {
     // The hub refuses what is deeper than a message around its content. This also bounds the recursion.
-    if json::scan_first(text, Limits::default().max_depth + 1, 0).is_err() {
+    if json::scan_first(text, json::MAX_CONTENT_DEPTH + 1, 0).is_err() {
         return text.to_owned();
     }
     Rewriter { rest: text, map_string }.value().unwrap_or_default()

@@ -15,6 +15,9 @@ use serde::de::IgnoredAny;
 use serde_json::Deserializer;
 use serde_json::value::RawValue;
 
+/// The deepest nesting that the content of a message may have.
+pub(crate) const MAX_CONTENT_DEPTH: usize = 128;
+
 /// The type of the outermost value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RootKind {

@@ -5,7 +5,8 @@
 //! is not ready. It still votes and replicates, so that the cluster can [raise](crate::watchers::raise) its
 //! formats, or remove a member that is in the way.
 
-use hub_core::control::{Formats, State};
+use hub_core::control::State;
+use hub_core::formats::Formats;
 use hub_core::id::NodeId;
 use hub_core::port::{Check, CheckStatus};
 use hub_node_workers::lifecycle::{

@@ -5,10 +5,11 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
+use hub_core::backlog::{Backlog, BacklogLimits, BacklogSize};
 use hub_core::fairness::{BacklogRoom, FlowCounts, FlowKey, Measurement};
 use hub_core::id::ServiceName;
 use hub_core::message::NewMessage;
-use hub_core::port::{Backlog, BacklogLimits, BacklogSize, StoreError};
+use hub_core::port::StoreError;
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 

@@ -1,9 +1,10 @@
 //! The reads of a target's queue that each store implements, and the counts that are built from them.
 
+use hub_core::backlog::BacklogSize;
 use hub_core::fairness::{FlowCounts, FlowKey, FlowSample, Head, SampledMessage};
 use hub_core::id::ServiceName;
 use hub_core::message::Priority;
-use hub_core::port::{BacklogSize, StoreError};
+use hub_core::port::StoreError;
 
 /// How many rows the first attempt to count scheduled messages reads.
 const FIRST_ROW_LIMIT: u32 = 256;

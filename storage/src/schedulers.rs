@@ -4,12 +4,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::backlog::BacklogLimits;
 use hub_core::fairness::{
     FlowCounts, FlowKey, FlowRules, Head, HeldBack, Plan, Scheduler, ShareResult, TenantKey, Version,
 };
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Priority;
-use hub_core::port::{BacklogLimits, DeliverySlots};
+use hub_core::port::DeliverySlots;
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use hub_core::backlog::Backlog;
 use hub_core::id::ServiceName;
-use hub_core::port::{Backlog, NodeStatus, PeerQueryError};
+use hub_core::port::{NodeStatus, PeerQueryError};
 use hub_core::registry::{DeliveryMode, Service};
 use hub_core::stats::NodeReport;
 use hub_core::time::Timestamp;

@@ -1,5 +1,5 @@
 //! Refuses work while the cluster writes formats that this version does not serve with. No handler needs to
-//! ask for formats up to [`Formats::OLDEST_SERVED`](hub_core::control::Formats::OLDEST_SERVED).
+//! ask for formats up to [`Formats::OLDEST_SERVED`](hub_core::formats::Formats::OLDEST_SERVED).
 
 use std::time::Duration;
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hub_core::backlog::Backlog;
 use hub_core::id::ServiceName;
-use hub_core::port::{Backlog, StoreError};
+use hub_core::port::StoreError;
 
 use crate::hub::Hub;
 

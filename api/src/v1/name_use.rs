@@ -3,11 +3,12 @@
 
 use std::time::{Duration, Instant};
 
+use hub_core::backlog::Backlog;
 use hub_core::control::State;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_core::message::{Filter, Status};
-use hub_core::port::{Backlog, Consistency};
+use hub_core::port::Consistency;
 
 use crate::hub::Hub;
 use crate::port_errors::read_problem;

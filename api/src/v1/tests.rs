@@ -1,10 +1,10 @@
 //! The control state of a cluster with one service, for the unit tests of the calls.
 
-use hub_core::control::{Command, Machine, Registration, Reply, State};
+use hub_core::control::{Command, Machine, Reply, State};
 use hub_core::delivery::RetryPolicy;
 use hub_core::id::RequestId;
 use hub_core::port::{Entry, MemoryMachine, Submitted};
-use hub_core::registry::{CheckKind, DeliverySettings, HealthCheck};
+use hub_core::registry::{CheckKind, DeliverySettings, HealthCheck, Registration};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 

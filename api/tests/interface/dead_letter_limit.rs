@@ -3,8 +3,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hub_core::control::{Command, Formats};
+use hub_core::control::Command;
 use hub_core::error::code;
+use hub_core::formats::Formats;
 use hub_core::message::Status;
 use serde_json::{Value, json};
 

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use hub_core::access::Scope;
-use hub_core::delivery::AttemptOutcome;
 use hub_core::error::code;
 use hub_core::id::{MessageId, NodeId};
-use hub_core::message::{Attempt, Extras, Record, Status};
+use hub_core::message::{Attempt, AttemptOutcome, Extras, Record, Status};
 use hub_core::time::Timestamp;
 use serde_json::{Value, json};
 

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::access::Scope;
-use hub_core::control::{ArchiveRow, Command, Formats, SagaCommand};
+use hub_core::control::{ArchiveRow, Command, SagaCommand};
 use hub_core::error::code;
+use hub_core::formats::Formats;
 use hub_core::id::{MessageId, RequestId, SagaId};
 use hub_core::message::{Fingerprint, Status, Template};
 use hub_core::port::{AcceptMode, Clock, IdSource, MessageStore, StoreError, TransactionStore};
+use hub_core::publication::Publication;
 use hub_core::saga::{Definition, Outcome, Progress, RETENTION, Saga, Step};
-use hub_core::topic::Publication;
 use serde_json::{Value, json};
 use uuid::Uuid;
 

@@ -3,9 +3,8 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use async_trait::async_trait;
-use hub_core::delivery::AttemptOutcome;
 use hub_core::id::NodeId;
-use hub_core::message::{Attempt, Message};
+use hub_core::message::{Attempt, AttemptOutcome, Message};
 use hub_core::port::{DirectAttempt, DirectDelivery};
 use hub_core::registry::Service;
 

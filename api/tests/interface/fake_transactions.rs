@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use hub_core::backlog::BacklogSize;
 use hub_core::control::{ArchiveRow, State};
 use hub_core::id::{MessageId, SagaId, ServiceName};
 use hub_core::message::Status;
 use hub_core::port::{
-    BacklogSize, HeldMessage, HoldResolution, StoreError, TransactionNotifier, TransactionStore, WaitUntil,
+    HeldMessage, HoldResolution, StoreError, TransactionNotifier, TransactionStore, WaitUntil,
 };
 use hub_core::time::Timestamp;
 use hub_core::transaction::Transaction;

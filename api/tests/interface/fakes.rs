@@ -7,21 +7,23 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::audit;
+use hub_core::backlog::{Backlog, BacklogBound, BacklogSize};
 use hub_core::codec::{Command as _, Decoded};
-use hub_core::control::{ArchiveRow, Command, Formats, Machine, Reply, State};
+use hub_core::control::{ArchiveRow, Command, Machine, Reply, State};
 use hub_core::fairness::{FlowCounts, FlowKey, FlowSample, SampledMessage};
+use hub_core::formats::Formats;
 use hub_core::id::{InstanceId, MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{
     Cursor, DeadGroup, DeadGroups, Filter, Fingerprint, IdempotencyKey, ListOrder, NewMessage, Page, Record,
     Status,
 };
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, BacklogBound, BacklogSize, BreakerPeers,
-    BreakerView, CancelOutcome, Check, CheckReport, CheckResult, CheckStatus, Clock, ClusterControl,
-    ClusterError, ClusterStatus, Committed, Consistency, DeadLetterOutcome, Entry, Erasure, Group,
-    GroupStatus, HealthReports, HeartbeatError, Heartbeats, IdSource, KeyUse, Leadership, LiveBreaker,
-    MemoryMachine, MessageStore, NodeStatus, PeerQueryError, PeerWindow, ProposeError, QuorumCheck,
-    ReadError, Readiness, RetryScope, Role, StoreError, Submitted, SweepReport, Trouble,
+    AcceptMode, AcceptRefusal, Accepted, AuditLog, BreakerPeers, BreakerView, CancelOutcome, Check,
+    CheckReport, CheckResult, CheckStatus, Clock, ClusterControl, ClusterError, ClusterStatus, Committed,
+    Consistency, DeadLetterOutcome, Entry, Erasure, Group, GroupStatus, HealthReports, HeartbeatError,
+    Heartbeats, IdSource, KeyUse, Leadership, LiveBreaker, MemoryMachine, MessageStore, NodeStatus,
+    PeerQueryError, PeerWindow, ProposeError, QuorumCheck, ReadError, Readiness, RetryScope, Role,
+    StoreError, Submitted, SweepReport, Trouble,
 };
 use hub_core::registry::CheckKind;
 use hub_core::time::{Moment, Timestamp};

@@ -2,8 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use hub_core::delivery::AttemptOutcome;
-use hub_core::stats::Flow;
+use hub_core::message::{AttemptOutcome, Flow};
 use serde_json::json;
 
 use crate::harness::Harness;

@@ -1,8 +1,9 @@
 //! What workers, manifests and operators do to each other's subscriptions, schedules, weights and rules.
 
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats};
+use hub_core::control::Command;
 use hub_core::error::code;
+use hub_core::formats::Formats;
 use serde_json::{Value, json};
 
 use crate::harness::{Call, Harness, TestResponse, token};

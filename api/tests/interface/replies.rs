@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hub_core::access::Scope;
-use hub_core::delivery::AttemptOutcome;
 use hub_core::error::code;
 use hub_core::id::NodeId;
-use hub_core::message::{Attempt, Record, Status};
+use hub_core::message::{Attempt, AttemptOutcome, Record, Status};
 use serde_json::json;
 
 use crate::harness::{Call, Harness, token};

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::access::Scope;
-use hub_core::control::{ArchiveRow, Command, Formats, SagaCommand};
+use hub_core::control::{ArchiveRow, Command, SagaCommand};
 use hub_core::error::code;
+use hub_core::formats::Formats;
 use hub_core::id::{MessageId, RequestId, SagaId};
 use hub_core::message::Status;
 use hub_core::port::{AcceptMode, Clock, MessageStore, TransactionStore};

@@ -4,10 +4,9 @@ use std::sync::atomic::Ordering;
 
 use hub_core::access::Scope;
 use hub_core::control::{Command, HealthChange};
-use hub_core::delivery::AttemptOutcome;
 use hub_core::error::code;
 use hub_core::id::NodeId;
-use hub_core::message::{Attempt, Status};
+use hub_core::message::{Attempt, AttemptOutcome, Status};
 use hub_core::port::{CheckReport, CheckResult, ProposeError, ReadError};
 use hub_core::registry::Health;
 use hub_core::time::Timestamp;

@@ -1,8 +1,7 @@
 //! A nack can snooze a message. The message says so, and the overview reports no failure.
 
-use hub_core::delivery::AttemptOutcome;
 use hub_core::id::NodeId;
-use hub_core::message::{Attempt, Extras, Record, Status};
+use hub_core::message::{Attempt, AttemptOutcome, Extras, Record, Status};
 use hub_core::time::Timestamp;
 use serde_json::{Value, json};
 

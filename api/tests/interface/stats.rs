@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hub_core::delivery::AttemptOutcome;
 use hub_core::id::NodeId;
+use hub_core::message::{AttemptOutcome, Flow};
 use hub_core::port::{NodeStats, PeerQueryError};
-use hub_core::stats::{Flow, NodeReport, Query, Recorder};
+use hub_core::stats::{NodeReport, Query, Recorder};
 use serde_json::{Value, json};
 
 use crate::harness::{Call, Harness};

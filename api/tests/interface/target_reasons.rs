@@ -1,8 +1,7 @@
 //! Each summary of a failed message gives the target's reason, to those who may read its content.
 
 use hub_core::access::Scope;
-use hub_core::delivery::AttemptOutcome;
-use hub_core::message::{Record, Status};
+use hub_core::message::{AttemptOutcome, Record, Status};
 use serde_json::json;
 
 use crate::harness::{Call, Harness, token};

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use hub_core::access::Scope;
 use hub_core::control::{ArchiveRow, Command};
-use hub_core::delivery::AttemptOutcome;
 use hub_core::error::code;
 use hub_core::id::{MessageId, NodeId, SagaId};
-use hub_core::message::{Attempt, Extras, Status};
+use hub_core::message::{Attempt, AttemptOutcome, Extras, Status};
 use hub_core::saga::{Outcome, Saga};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Transaction, TransactionId};

@@ -1,7 +1,8 @@
 //! Calls before a cluster has raised old formats, and finishing an upgrade.
 
-use hub_core::control::{Command, Formats, Machine};
+use hub_core::control::{Command, Machine};
 use hub_core::error::code;
+use hub_core::formats::Formats;
 use serde_json::json;
 
 use crate::harness::{Call, Harness, TestResponse};

@@ -1,9 +1,8 @@
 //! A message says why it waits, until when, and which command helps.
 
 use hub_core::concurrency::Bottleneck;
-use hub_core::delivery::AttemptOutcome;
 use hub_core::id::NodeId;
-use hub_core::message::{Attempt, ClaimHolder, Record, Status};
+use hub_core::message::{Attempt, AttemptOutcome, ClaimHolder, Record, Status};
 use hub_core::time::Timestamp;
 use serde_json::{Value, json};
 

@@ -3,6 +3,7 @@
 mod filter;
 mod follow;
 mod jobs;
+mod status;
 
 pub(crate) use filter::{FilterArgs, JobOptions, JobRequest};
 pub(crate) use follow::progress_bar;
@@ -10,12 +11,13 @@ pub(crate) use jobs::Jobs;
 
 use std::io::IsTerminal as _;
 
-use hub_core::delivery::DeadReason;
-use message_hub_client::{Call, Client, JobAction, JobInput, MessageView, Timestamp};
-use serde::Deserialize;
+use hub_core::message::DeadReason;
+use hub_types::job::{JobExclusion, JobInput, JobPreview};
+use message_hub_client::{Call, Client, JobAction, MessageView};
 use serde_json::json;
 
-use crate::output::{self, Column, one_line};
+use crate::commands::messages::columns;
+use crate::output::{self, one_line};
 use crate::{Exit, Failure, Output, unregistered};
 
 /// The messages that a job is about.
@@ -60,65 +62,26 @@ impl JobKind {
     }
 }
 
-/// The answer to a dry run.
-#[derive(Deserialize)]
-struct Preview {
-    matched: u64,
-    more: bool,
-    newest: Vec<MessageView<'static>>,
-    excluded: Vec<Exclusion>,
-    cutoff: Timestamp,
-    history_since: Option<String>,
-    #[serde(default)]
-    sagas: u64,
-    #[serde(default)]
-    out_of_order: u64,
+/// Whether the user must repeat the command for these messages.
+fn needs_repeat(exclusion: &JobExclusion) -> bool {
+    matches!(exclusion.reason.as_str(), "open" | "dead_letter" | "open_saga" | "damaged")
 }
 
-#[derive(Deserialize)]
-struct Exclusion {
-    reason: String,
-    explanation: String,
-    count: u64,
-    #[serde(default)]
-    ids: Vec<String>,
+/// How many messages match, and a verb in the right number: `1 message matches`, `5 messages match`.
+fn describe_matches(preview: &JobPreview<'_>, kind: JobKind, [one, many]: [&str; 2]) -> String {
+    let is_one = preview.matched == 1 && preview.sagas.unwrap_or(0) == 0 && !preview.more;
+    format!("{} {}", count_matches(preview, kind), if is_one { one } else { many })
 }
 
-impl Exclusion {
-    /// Whether the user must repeat the command for these messages.
-    fn needs_repeat(&self) -> bool {
-        matches!(self.reason.as_str(), "open" | "dead_letter" | "open_saga" | "damaged")
+/// For example `5 messages and 1 whole saga`.
+fn count_matches(preview: &JobPreview<'_>, kind: JobKind) -> String {
+    let messages = kind.count(preview.matched, preview.more);
+    match preview.sagas.unwrap_or(0) {
+        0 => messages,
+        1 => format!("{messages} and 1 whole saga"),
+        sagas => format!("{messages} and {sagas} whole sagas"),
     }
 }
-
-impl Preview {
-    /// How many there are, and a verb in the right number: `1 message matches`, `5 messages match`.
-    fn describe(&self, kind: JobKind, [one, many]: [&str; 2]) -> String {
-        let verb = if self.matched == 1 && self.sagas == 0 && !self.more { one } else { many };
-        format!("{} {verb}", self.count(kind))
-    }
-
-    /// For example `5 messages and 1 whole saga`.
-    fn count(&self, kind: JobKind) -> String {
-        let messages = kind.count(self.matched, self.more);
-        match self.sagas {
-            0 => messages,
-            1 => format!("{messages} and 1 whole saga"),
-            sagas => format!("{messages} and {sagas} whole sagas"),
-        }
-    }
-}
-
-const NEWEST: &[Column] = &[
-    ("ID", "/id"),
-    ("FROM", "/sender_service"),
-    ("TO", "/target_service"),
-    ("TYPE", "/message_type"),
-    ("STATUS", "/status"),
-    ("CREATED", "/created_at"),
-    ("ERROR", "/error_message"),
-    ("TARGET'S REASON", "/target_reason"),
-];
 
 /// Runs a job on all matching messages, after confirmation.
 pub(crate) async fn run(
@@ -129,15 +92,16 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let mut input = request.dry_run();
     let response = client.send(kind.call(&input)).await?;
-    let preview: Preview = response.json()?;
+    let preview: JobPreview<'_> = response.json()?;
     for exclusion in &preview.excluded {
         output::note(&format!("left out: {}, {}", kind.count(exclusion.count, false), exclusion.explanation));
-        if exclusion.needs_repeat() {
+        if needs_repeat(exclusion) {
             exclusion.ids.iter().for_each(|id| output::note(&format!("  {id}")));
         }
     }
-    if preview.out_of_order > 0 {
-        let count = kind.count(preview.out_of_order, false);
+    let out_of_order = preview.out_of_order.unwrap_or(0);
+    if out_of_order > 0 {
+        let count = kind.count(out_of_order, false);
         output::note(&format!(
             "warning: {count} would arrive after newer messages with the same ordering key"
         ));
@@ -148,7 +112,7 @@ pub(crate) async fn run(
         ));
     }
 
-    let matches_none = preview.matched == 0 && preview.sagas == 0 && !preview.more;
+    let matches_none = preview.matched == 0 && preview.sagas.unwrap_or(0) == 0 && !preview.more;
     if let Some(service) = request.filter.service.as_ref().filter(|_| matches_none) {
         unregistered::check(client, service).await;
     }
@@ -156,14 +120,14 @@ pub(crate) async fn run(
         if !output.is_table() {
             return output.raw(&response.body);
         }
-        output::note(&preview.describe(kind, ["matches", "match"]));
+        output::note(&describe_matches(&preview, kind, ["matches", "match"]));
         warn_if_rejected(client, kind, &request).await;
-        return output.nested_list(&response.body, "/newest", NEWEST);
+        return output::print_list_of(&preview.newest, columns::JOB_PREVIEW);
     }
     if matches_none && !output.is_table() {
         output.raw(&response.body)?;
     }
-    if matches_none && preview.excluded.iter().any(Exclusion::needs_repeat) {
+    if matches_none && preview.excluded.iter().any(needs_repeat) {
         let verb = if input.action == JobAction::Erase { "erased" } else { "done" };
         output::note(&format!("nothing can be {verb} yet"));
         return Err(Failure::Reported(Exit::Partial));
@@ -172,7 +136,7 @@ pub(crate) async fn run(
         output::note("nothing matches, so there is nothing to do");
         return Ok(());
     }
-    if preview.out_of_order > 0 && request.out_of_order.is_none() {
+    if out_of_order > 0 && request.out_of_order.is_none() {
         output::note(
             "error: add --out-of-order send to replay them anyway, or --out-of-order skip to leave them out",
         );
@@ -206,19 +170,21 @@ async fn warn_if_rejected(client: &Client, kind: JobKind, request: &JobRequest<'
 
     input.filter.reason = Some(rejected.to_owned());
     let call = kind.call(&input);
-    let Ok(preview) = client.send(call).await.and_then(|response| response.json::<Preview>()) else { return };
+    let Ok(preview) = client.send(call).await.and_then(|response| response.json::<JobPreview<'_>>()) else {
+        return;
+    };
     if let Some(MessageView { id, .. }) = preview.newest.first() {
         output::note(&format!(
             "warning: {} refused by the target. Unless the target has changed, it refuses the same content again. To see what \
              helps: message-hub messages get {id}",
-            preview.describe(kind, ["was", "were"])
+            describe_matches(&preview, kind, ["was", "were"])
         ));
     }
 }
 
 /// Describes the job, and asks whether it may begin.
-fn confirm(kind: JobKind, request: &JobRequest<'_>, preview: &Preview) -> Result<bool, Failure> {
-    let what = preview.count(kind);
+fn confirm(kind: JobKind, request: &JobRequest<'_>, preview: &JobPreview<'_>) -> Result<bool, Failure> {
+    let what = count_matches(preview, kind);
     let rate = request.rate();
     output::note(&format!("{} {what}, at most {rate} a second. The newest:", request.action.into_str()));
     for MessageView { id, target_service, message_type, error_message, target_reason, .. } in &preview.newest
@@ -235,6 +201,8 @@ fn confirm(kind: JobKind, request: &JobRequest<'_>, preview: &Preview) -> Result
 
 #[cfg(test)]
 mod tests {
+    use hub_core::time::Timestamp;
+
     use super::*;
 
     #[test]
@@ -243,17 +211,17 @@ mod tests {
         assert_eq!(JobKind::Messages.count(0, false), "0 messages");
         assert_eq!(JobKind::DeadLetters.count(10_000, true), "more than 10000 dead letters");
         let describe = |matched, more| {
-            Preview {
+            let preview = JobPreview {
                 excluded: Vec::new(),
                 cutoff: Timestamp::EPOCH,
                 history_since: None,
-                sagas: 0,
-                out_of_order: 0,
+                sagas: None,
+                out_of_order: None,
                 matched,
                 more,
                 newest: Vec::new(),
-            }
-            .describe(JobKind::DeadLetters, ["matches", "match"])
+            };
+            describe_matches(&preview, JobKind::DeadLetters, ["matches", "match"])
         };
         assert_eq!(describe(1, false), "1 dead letter matches");
         assert_eq!(describe(2, false), "2 dead letters match");

@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::audit;
+use hub_core::backlog::{Backlog, BacklogSize};
 use hub_core::control::{ArchiveRow, Command, Machine};
 use hub_core::fairness::{FlowCounts, FlowSample};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, BacklogSize, CancelOutcome, Clock, Consistency,
-    DeadLetterOutcome, Erasure, KeyUse, MessageStore, Replicator, RetryScope, StoreError, Submitted,
-    SweepReport,
+    AcceptMode, AcceptRefusal, Accepted, AuditLog, CancelOutcome, Clock, Consistency, DeadLetterOutcome,
+    Erasure, KeyUse, MessageStore, Replicator, RetryScope, StoreError, Submitted, SweepReport,
 };
 use hub_raft::{
     ClusterKey, ControlGroup, Group, GroupOptions, JoinClient, JoinRequest, MemoryOptions, Profile,

@@ -12,5 +12,5 @@ pub use grant::{Grant, ISSUER_SEPARATOR, Identity, check_managed_pattern};
 pub use hub_types::access::{AccessMode, AccessRule, AllowedSender, Denial, ENLIST_TYPE, RuleValues};
 pub use principal::{Principal, Scope, TokenInfo};
 pub use revocation::{Revocation, RevocationKey, Revocations};
-pub use rule::{AccessRules, check_rule, enforce};
+pub use rule::{AccessRules, check_rule};
 pub use values::RuleField;

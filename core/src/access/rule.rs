@@ -7,12 +7,10 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{AccessMode, AccessRule, AllowedSender, Denial};
-use crate::delivery::DeadReason;
 use crate::error::FieldError;
 use crate::id::ServiceName;
-use crate::message::{Record, Status, Template};
-use crate::registry::is_short_text;
-use crate::stats::Recorder;
+use crate::message::{DeadReason, Record, Status, Template};
+use crate::text::is_short_text;
 
 /// Most patterns in one rule, of services and of types together.
 const MAX_PATTERNS: usize = 1_000;
@@ -105,17 +103,6 @@ impl AccessRules {
     pub fn withholds_copies(&self, service: &ServiceName, topic: &ServiceName) -> bool {
         self.subscriber_denial(service, topic).is_some_and(|denial| denial.is_enforced())
     }
-}
-
-/// Counts the denial, if there is one.
-///
-/// # Errors
-/// The denial, unless its rule only reports.
-pub fn enforce(denial: Option<Denial>, stats: &Recorder) -> Result<(), Denial> {
-    let Some(denial) = denial else { return Ok(()) };
-    stats.count_denial(&denial);
-
-    if denial.is_enforced() { Err(denial) } else { Ok(()) }
 }
 
 fn matches_any(patterns: &[String], text: &str) -> bool {

@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
-use super::{Formats, Refusal, State, backfills};
+use super::{Refusal, State, backfills};
 use crate::access::{AccessMode, AccessRule, Denial, Revocation, RevocationKey, check_rule};
 use crate::error::FieldError;
+use crate::formats::Formats;
 use crate::id::ServiceName;
 use crate::message::{Message, NewMessage};
 use crate::registry::MAX_SERVICES;
@@ -162,7 +163,8 @@ fn revoke(state: &mut State, new: &Revocation) -> Result<bool, FieldError> {
 mod tests {
     use super::*;
     use crate::control::test_log::{apply_checked, restore, upgraded};
-    use crate::control::{Command, Machine, Registration, Reply};
+    use crate::control::{Command, Machine, Reply};
+    use crate::registry::Registration;
     use crate::time::Timestamp;
 
     fn put() -> Command {

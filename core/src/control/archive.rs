@@ -1,11 +1,11 @@
 //! The rows that every store keeps of an ended transaction or saga.
 
-use uuid::{Builder, Uuid, Version};
+use uuid::{Uuid, Version};
 
 use super::wire::saga_to_bytes;
 use super::{saga_archive, saga_from_bytes, transaction_to_bytes};
+use crate::digest::archive_key_id;
 use crate::id::SagaId;
-use crate::message::hash_parts;
 use crate::port::StoreError;
 use crate::saga::Saga;
 use crate::time::Timestamp;
@@ -86,14 +86,7 @@ impl ArchiveRow {
     }
 
     pub(crate) fn saga_key_id(owner: &str, key: &str) -> Uuid {
-        Self::key_id(&["saga", owner, key])
-    }
-
-    /// The id of a second row. It is a UUIDv5, so it is never the id of a transaction or a saga. The hash is
-    /// a strong one, because callers choose their keys: nobody may find one that leads to the id of another
-    /// caller's key. Archives hold these ids, so never change how they are made.
-    pub(crate) fn key_id(parts: &[&str]) -> Uuid {
-        Builder::from_sha1_bytes(hash_parts(parts)).into_uuid()
+        archive_key_id(&["saga", owner, key])
     }
 }
 

@@ -1,16 +1,17 @@
-//! The [backfills](crate::topic::Backfill) in the control state: their start, their phases, and the end of
+//! The [backfills](crate::backfill::Backfill) in the control state: their start, their phases, and the end of
 //! their subscriptions.
 
 use std::sync::Arc;
 
 use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
-use super::{Formats, Refusal, State, topics};
+use super::{Refusal, State, topics};
+use crate::backfill::{Backfill, BackfillPhase, BackfillRequest};
+use crate::formats::Formats;
 use crate::id::ServiceName;
 use crate::job::JobId;
-use crate::port::SubscriptionId;
 use crate::time::Timestamp;
-use crate::topic::{Backfill, BackfillPhase, BackfillRequest, Subscription};
+use crate::topic::{Subscription, SubscriptionId};
 
 impl State {
     /// The last backfill of a subscription.

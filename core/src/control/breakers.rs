@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::requests::CachedReply;
-use super::{BreakerChange, BreakerCommand, Formats, Refusal, State};
+use super::{BreakerChange, BreakerCommand, Refusal, State};
 use crate::breaker::{BreakerOverride, Config, Context, OverrideError, ProbeOutcome, Record, Report};
 use crate::error::FieldError;
+use crate::formats::Formats;
 use crate::id::{NodeId, ServiceName};
 use crate::time::Timestamp;
 

@@ -11,7 +11,8 @@ use uuid::Uuid;
 
 use super::requests::CachedReply;
 use super::services::check_formats;
-use super::{Formats, Refusal, State};
+use super::{Refusal, State};
+use crate::formats::Formats;
 use crate::id::{MessageId, SagaId};
 use crate::time::Timestamp;
 use crate::transaction::{Context, Outcome, Transaction, TransactionId};

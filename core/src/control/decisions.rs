@@ -11,8 +11,9 @@ use hub_types::enums::SettingOwner;
 
 use super::requests::CachedReply;
 use super::services::{self, service_reply};
-use super::{Formats, OperatorDecisions, Refusal, ServiceChange, State, pauses, subscriptions, topics};
+use super::{OperatorDecisions, Refusal, ServiceChange, State, pauses, subscriptions, topics};
 use crate::breaker::{Mode, Record};
+use crate::formats::Formats;
 use crate::id::{InstanceId, ServiceName};
 use crate::ownership::check_label;
 use crate::registry::{OwnedSettings, Pause, PauseCause, Service, Weights};

@@ -108,7 +108,8 @@ mod tests {
     use uuid::Uuid;
 
     use crate::control::test_log::{apply_checked, upgraded};
-    use crate::control::{Command, Formats, Machine, SagaCommand};
+    use crate::control::{Command, Machine, SagaCommand};
+    use crate::formats::Formats;
     use crate::id::SagaId;
     use crate::port::MemoryMachine as _;
     use crate::saga;

@@ -2,9 +2,10 @@
 
 use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
-use super::{Formats, JobCommand, Refusal, State};
+use super::{JobCommand, Refusal, State};
 use crate::breaker::is_valid_comment;
 use crate::error::FieldError;
+use crate::formats::Formats;
 use crate::job::{Action, Job};
 
 /// Performs any job command.

@@ -6,11 +6,12 @@ use uuid::Uuid;
 use super::requests::{CachedReply, RequestEntry, RequestTable, fingerprint};
 use super::wire::{decode_snapshot, encode_snapshot};
 use super::{
-    Command, Formats, Refusal, Reply, State, access, breakers, database, decisions, effects, formats, jobs,
-    members, pauses, recovery, rule_update, sagas, schedule_update, schedules, service_update, services,
+    Command, Refusal, Reply, State, access, breakers, database, decisions, effects, formats, jobs, members,
+    pauses, recovery, rule_update, sagas, schedule_update, schedules, service_update, services,
     subscriptions, topics, transactions,
 };
 use crate::codec::CodecError;
+use crate::formats::Formats;
 use crate::id::RequestId;
 use crate::invariant::control_step;
 use crate::port::{Entry, MemoryMachine, Submitted};

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::requests::CachedReply;
-use super::{Command, Formats, Refusal, State, breakers};
+use super::{Command, Refusal, State, breakers};
+use crate::formats::Formats;
 use crate::id::NodeId;
-use crate::registry::{TargetUrl, is_short_text};
+use crate::registry::TargetUrl;
+use crate::text::is_short_text;
 use crate::time::Timestamp;
 
 /// Most nodes that are known at a time, voters and learners.
@@ -134,7 +136,8 @@ pub(super) fn set_draining(state: &mut State, node: NodeId, draining: bool) -> R
 mod tests {
     use super::*;
     use crate::control::test_log::apply_checked;
-    use crate::control::{Machine, Registration, Reply};
+    use crate::control::{Machine, Reply};
+    use crate::registry::Registration;
 
     fn admit_first(machine: &mut Machine, version: &str) {
         let (raft_addr, rest_url) = ("10.0.0.1:8300".into(), "http://10.0.0.1:8200".into());

@@ -2,6 +2,7 @@
 //! transactions, sagas, schedules, bulk jobs, and the table of repeated requests.
 
 mod access;
+mod admission;
 mod archive;
 mod backfills;
 mod breaker_command;
@@ -46,11 +47,11 @@ mod transactions;
 mod wire;
 
 pub use access::AccessCommand;
+pub use admission::{Admission, may_call};
 pub use archive::ArchiveRow;
 pub use breaker_command::{BreakerChange, BreakerCommand};
-pub use command::{Command, ExpiredInstance, Gone, HealthChange, Registration, ServiceChange};
+pub use command::{Command, ExpiredInstance, Gone, HealthChange, ServiceChange};
 pub use database::{DataLoss, DatabaseCommand, DatabaseState, Marker};
-pub use formats::Formats;
 pub use incidents::{Incident, incidents};
 pub use job_command::JobCommand;
 pub use machine::Machine;

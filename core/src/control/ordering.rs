@@ -3,9 +3,8 @@
 
 use super::State;
 use crate::id::ServiceName;
-use crate::message::NewMessage;
+use crate::message::{MetadataValues, NewMessage};
 use crate::registry::Service;
-use crate::topic::MetadataValues;
 
 impl State {
     /// Makes a message with an ordering key strict if its target is, or a subscriber that would get it.

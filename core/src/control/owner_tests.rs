@@ -12,7 +12,7 @@ use crate::access::{AllowedSender, RuleField, RuleValues};
 use crate::id::{InstanceId, ScheduleName, ServiceName};
 use crate::message::Template;
 use crate::ownership::{Change, Owner, Resource, Update};
-use crate::registry::{DeliveryMode, Instance};
+use crate::registry::{DeliveryMode, Instance, Registration};
 use crate::schedule::{ScheduleField, ScheduleValues, ScheduledMessage, Timing};
 use crate::time::Timestamp;
 use crate::topic::{SubscriptionField, SubscriptionValues};

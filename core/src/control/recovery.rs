@@ -7,7 +7,8 @@ use imbl::ordmap::DiffItem;
 
 use super::requests::CachedReply;
 use super::services::check_formats;
-use super::{Formats, Refusal, State, breakers};
+use super::{Refusal, State, breakers};
+use crate::formats::Formats;
 use crate::id::ServiceName;
 use crate::port::RetryScope;
 use crate::time::Timestamp;

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
-use super::{AccessCommand, Command, Formats, Refusal, State, access};
+use super::{AccessCommand, Command, Refusal, State, access};
 use crate::access::{AccessRule, RuleField, RuleValues};
+use crate::formats::Formats;
 use crate::id::ServiceName;
 use crate::ownership::{Change, Conflict, Labelled, Owned, Resource as _, Update};
 

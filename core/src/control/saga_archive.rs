@@ -8,8 +8,8 @@ use uuid::{Builder, Uuid};
 
 use super::ArchiveRow;
 use super::wire::{late_signal_from_bytes, late_signal_to_bytes};
+use crate::digest::{archive_key_id, hash_parts};
 use crate::id::{SagaId, ServiceName};
-use crate::message::hash_parts;
 use crate::port::{MessageStore, StoreError, TransactionStore};
 use crate::saga::{LateSignal, Saga};
 use crate::time::Timestamp;
@@ -120,7 +120,7 @@ impl SagaArchive<'_> {
     /// # Errors
     /// The store has failed.
     pub async fn bind(&self, request: &[&str], saga: SagaId, now: Timestamp) -> Result<SagaId, StoreError> {
-        let id = ArchiveRow::key_id(&[&["saga request"], request].concat());
+        let id = archive_key_id(&[&["saga request"], request].concat());
         self.archive.write_archive(vec![vec![ArchiveRow::leading_to(saga, id, now)]], self.deadline).await?;
 
         let record = self.archive.read_archive(id, self.deadline).await?;
@@ -169,5 +169,5 @@ impl SagaArchive<'_> {
 }
 
 fn late_signal_id(saga: SagaId, step: usize) -> Uuid {
-    ArchiveRow::key_id(&["late signal", &saga.to_string(), &step.to_string()])
+    archive_key_id(&["late signal", &saga.to_string(), &step.to_string()])
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Formats;
+use crate::formats::Formats;
 use crate::id::{MessageId, SagaId};
 use crate::saga::{Definition, Limits, Report, Resolution, Signal};
 use crate::time::Timestamp;

@@ -8,7 +8,7 @@ use crate::id::{MessageId, ScheduleName, ServiceName};
 use crate::schedule::{Definition, Skip};
 use crate::time::Timestamp;
 
-/// A command about a schedule. Needs [`Formats::V0_3`](super::Formats::V0_3).
+/// A command about a schedule. Needs [`Formats::V0_3`](crate::formats::Formats::V0_3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduleCommand {
     /// A caller's change.

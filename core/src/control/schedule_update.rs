@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
-use super::{Command, Formats, Refusal, ScheduleChange, ScheduleCommand, State, schedules};
+use super::{Command, Refusal, ScheduleChange, ScheduleCommand, State, schedules};
 use crate::error::FieldError;
+use crate::formats::Formats;
 use crate::id::{ScheduleName, ServiceName};
 use crate::ownership::{Change, Fields as _, Labelled, Owned, Owner, Resource as _, Update};
 use crate::schedule::{Definition, Refused, Schedule, ScheduleField, ScheduleValues};

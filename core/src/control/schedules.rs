@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
-use super::{Formats, Refusal, ScheduleChange, ScheduleCommand, State};
+use super::{Refusal, ScheduleChange, ScheduleCommand, State};
+use crate::formats::Formats;
 use crate::id::{MessageId, ScheduleName, ServiceName};
 use crate::limit::OwnerUsage;
 use crate::schedule::{Definition, MAX_SCHEDULES, Refused, Schedule};

@@ -7,11 +7,14 @@ use hub_types::service::{ServiceSettings, Setting, SettingsPatch};
 use serde::{Deserialize, Serialize};
 
 use super::requests::CachedReply;
-use super::{Command, Formats, Refusal, Registration, State, services};
+use super::{Command, Refusal, State, services};
 use crate::error::FieldError;
+use crate::formats::Formats;
 use crate::id::{InstanceId, ServiceName};
 use crate::ownership::{Conflict, Owned, check_label};
-use crate::registry::{DeliveryMode, Instance, OwnedSettings, Service, Weights, check_registration};
+use crate::registry::{
+    DeliveryMode, Instance, OwnedSettings, Registration, Service, Weights, check_registration,
+};
 
 /// What an update does to the settings of its owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

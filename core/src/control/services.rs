@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use super::requests::CachedReply;
 use super::{
-    ExpiredInstance, Formats, HealthChange, Refusal, Registration, ResolvedUpdate, State, backfills,
-    breakers, decisions, pauses, recovery, subscriptions, topics,
+    ExpiredInstance, HealthChange, Refusal, ResolvedUpdate, State, backfills, breakers, decisions, pauses,
+    recovery, subscriptions, topics,
 };
 use crate::error::FieldError;
+use crate::formats::Formats;
 use crate::id::{InstanceId, ServiceName};
 use crate::registry::{
     CheckKind, DeliveryMode, DeliverySettings, Health, HealthCheck, Instance, MAX_INSTANCES, MAX_SERVICES,
-    OwnedSettings, Secret, Service, TargetUrl, check_registration, check_secret,
+    OwnedSettings, Registration, Secret, Service, TargetUrl, check_registration, check_secret,
 };
 use crate::time::Timestamp;
 use crate::transaction;

@@ -9,9 +9,11 @@ use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::{DatabaseState, Formats, Member, RestoreHold, ServiceRecoveries};
+use super::{DatabaseState, Member, RestoreHold, ServiceRecoveries};
 use crate::access::{AccessRules, Revocations, RuleValues};
+use crate::backfill::Backfill;
 use crate::breaker::{Config, Record};
+use crate::formats::Formats;
 use crate::id::{InstanceId, MessageId, NodeId, SagaId, ScheduleName, ServiceName};
 use crate::job::Jobs;
 use crate::ownership::Labelled;
@@ -19,7 +21,7 @@ use crate::registry::{OwnedSettings, Pause, Service};
 use crate::saga::Sagas;
 use crate::schedule::{Firing, Schedule, ScheduleValues};
 use crate::time::Timestamp;
-use crate::topic::{Backfill, Subscription, SubscriptionValues};
+use crate::topic::{Subscription, SubscriptionValues};
 use crate::transaction::{TransactionId, Transactions};
 
 /// Members, services, breakers, transactions, sagas, schedules and jobs at one log index.

@@ -6,12 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
-use super::{Command, Formats, Refusal, State, TopicCommand, backfills, topics};
+use super::{Command, Refusal, State, TopicCommand, backfills, topics};
+use crate::backfill::BackfillRequest;
 use crate::error::FieldError;
+use crate::formats::Formats;
 use crate::id::ServiceName;
 use crate::ownership::{Change, Conflict, Labelled, Owner, Update, check_label};
-use crate::registry::check_subscription;
-use crate::topic::{BackfillRequest, Subscription, SubscriptionField, SubscriptionValues};
+use crate::topic::{Subscription, SubscriptionField, SubscriptionValues, check_subscription};
 
 /// Creates, changes or ends a subscription. Needs [`Formats::V0_7`]. Replies as `Subscribe` or `Unsubscribe`
 /// do.

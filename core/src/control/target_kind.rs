@@ -6,10 +6,11 @@
 
 use std::time::Duration;
 
-use super::{Formats, State};
-use crate::delivery::{DeadReason, SettleOutcome, Settlement};
+use super::State;
+use crate::delivery::{SettleOutcome, Settlement};
+use crate::formats::Formats;
 use crate::id::ServiceName;
-use crate::message::{NewMessage, Record};
+use crate::message::{DeadReason, NewMessage, Record};
 use crate::port::Claimed;
 use crate::time::Timestamp;
 use crate::topic;

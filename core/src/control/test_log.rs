@@ -2,8 +2,9 @@
 
 use uuid::Uuid;
 
-use super::{Command, Formats, Machine, RecordChange, Reply, RestoreParams, State};
+use super::{Command, Machine, RecordChange, Reply, RestoreParams, State};
 use crate::codec::{Command as _, Decoded};
+use crate::formats::Formats;
 use crate::id::RequestId;
 use crate::invariant;
 use crate::port::{Entry, MemoryMachine as _, Submitted};

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::backfill::{BackfillPhase, BackfillRequest};
 use crate::id::ServiceName;
 use crate::job::JobId;
-use crate::topic::{BackfillPhase, BackfillRequest, Subscription};
+use crate::topic::Subscription;
 
-/// A command about a topic. Needs [`Formats::V0_3`](super::Formats::V0_3). Those about a subscription leave
+/// A command about a topic. Needs [`Formats::V0_3`](crate::formats::Formats::V0_3). Those about a subscription leave
 /// it without owners, unlike a [`SubscriptionUpdate`](super::SubscriptionUpdate).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopicCommand {
@@ -27,7 +28,7 @@ pub enum TopicCommand {
         subscription: Arc<Subscription>,
     },
     /// Like `Subscribe`, and starts a backfill unless it is a repeat. Needs
-    /// [`Formats::V0_4`](super::Formats::V0_4).
+    /// [`Formats::V0_4`](crate::formats::Formats::V0_4).
     SubscribeSince {
         /// The topic.
         topic: ServiceName,

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::requests::CachedReply;
-use super::{
-    Formats, Refusal, Registration, State, TopicCommand, backfills, decisions, services, subscriptions,
-};
+use super::{Refusal, State, TopicCommand, backfills, decisions, services, subscriptions};
+use crate::formats::Formats;
 use crate::id::ServiceName;
 use crate::ownership::Labelled;
-use crate::registry::{Service, check_subscription};
+use crate::registry::{Registration, Service};
 use crate::time::Timestamp;
-use crate::topic::{MAX_SUBSCRIBERS, Subscription};
+use crate::topic::{MAX_SUBSCRIBERS, Subscription, check_subscription};
 
 /// Most deleted topics that are remembered. The oldest goes first.
 const MAX_DELETED_TOPICS: usize = 10_000;

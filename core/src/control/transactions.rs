@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use super::requests::CachedReply;
-use super::{DriverStep, Formats, Refusal, State, TransactionCommand, recovery};
+use super::{DriverStep, Refusal, State, TransactionCommand, recovery};
 use crate::error::FieldError;
+use crate::formats::Formats;
 use crate::hash::StableHash;
 use crate::id::{BranchId, RequestId};
 use crate::json;
@@ -271,7 +272,7 @@ fn check_participants(state: &State, participants: &[Participant]) -> Result<(),
             let detail = format!("must be {MIN_CALL_TIMEOUT_MS} to {MAX_CALL_TIMEOUT_MS}");
             return Err(invalid(&field("timeout_ms"), detail));
         }
-        if participant.path.as_deref().is_some_and(|path| !crate::registry::is_path(path)) {
+        if participant.path.as_deref().is_some_and(|path| !crate::text::is_path(path)) {
             return Err(invalid(&field("path"), "must be a path that begins with '/'"));
         }
         let metadata = participant.metadata.as_deref();
@@ -345,9 +346,10 @@ mod tests {
 
     use super::*;
     use crate::breaker::{Phase, Record};
-    use crate::control::{Command, Machine, Registration, Reply};
+    use crate::control::{Command, Machine, Reply};
     use crate::id::{MessageId, ServiceName};
     use crate::port::{Entry, MemoryMachine as _, Submitted};
+    use crate::registry::Registration;
     use crate::transaction::{RECOVERY_TERM_STEP, RequestedPhase, Status, Vote};
 
     /// A machine with one service, at second 0.

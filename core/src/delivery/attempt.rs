@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::delivery::DeadReason;
 use crate::id::{MessageId, NodeId};
-use crate::message::Attempt;
+use crate::message::{Attempt, DeadReason};
 use crate::time::Timestamp;
 
 /// The durable right of one node to make one attempt.

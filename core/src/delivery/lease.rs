@@ -6,11 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::unreadable::Retry;
-use super::{
-    AttemptOutcome, Claim, DeadReason, RetryPolicy, RetryState, SettleOutcome, Settlement, Unreadable,
-};
+use super::{Claim, RetryPolicy, RetryState, SettleOutcome, Settlement, Unreadable};
 use crate::id::{MessageId, NodeId};
-use crate::message::{Attempt, Extras, Status, Summary};
+use crate::message::{Attempt, AttemptOutcome, DeadReason, Extras, Status, Summary};
 use crate::time::Timestamp;
 
 /// The longest time that a deferral or an extension can ask for at once.

@@ -55,7 +55,8 @@ impl Snooze {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::delivery::{AttemptResult, DeadReason, Evidence, Outcome, RetryPolicy};
+    use crate::delivery::{AttemptResult, Evidence, Outcome, RetryPolicy};
+    use crate::message::DeadReason;
     use crate::time::Timestamp;
 
     const MAX_RETRIES: u32 = 3;

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use super::{DeadReason, RetryPolicy};
-use crate::message::{Attempt, Extras};
+use super::RetryPolicy;
+use crate::message::{Attempt, DeadReason, Extras};
 
 /// For how long an old and a new release may run side by side.
 const DEPLOY_TIME: Duration = Duration::from_secs(600);

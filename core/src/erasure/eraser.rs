@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 use super::resends::find_resends;
-use crate::control::{ArchiveRow, Command, Formats, Reply, SagaCommand};
+use crate::control::{ArchiveRow, Command, Reply, SagaCommand};
+use crate::formats::Formats;
 use crate::id::{MessageId, RequestId, SagaId};
 use crate::message::{Filter, Record, Status};
 use crate::port::{Consistency, Erasure, MessageStore, Replicator, SharedCache, StoreError, Submitted};

@@ -3,13 +3,12 @@
 
 use std::collections::HashSet;
 
-use hub_types::resend::RESENT_FROM;
+use hub_types::message::RESENT_FROM;
 
 use crate::id::MessageId;
-use crate::message::{Filter, ListOrder, Message, Status};
+use crate::message::{Filter, ListOrder, Message, MetadataValues, Status};
 use crate::port::{MessageStore, StoreError};
 use crate::time::Timestamp;
-use crate::topic::MetadataValues;
 
 const PAGE_SIZE: u32 = 500;
 /// The search must end within a request.

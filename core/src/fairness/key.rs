@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
+use crate::digest::hash_parts;
 use crate::id::ServiceName;
-use crate::message::{Message, NewMessage, hash_parts};
+use crate::message::{Message, NewMessage};
 
 const TENANT_BITS: u32 = 40;
 /// With the tenant's bits, a key fits into a signed 64-bit column.

@@ -13,8 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::TenantKey;
 use crate::breaker::{CallSubject, Config};
-use crate::delivery::{AttemptOutcome, AttemptResult, Evidence, TargetResponse};
+use crate::delivery::{AttemptResult, Evidence, TargetResponse};
 use crate::id::InstanceId;
+use crate::message::AttemptOutcome;
 use crate::time::Timestamp;
 
 /// The time from a pause to its first trial. It doubles with each failure, up to the breaker's

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 
 use super::key::SenderKey;
 use super::{FlowCounts, FlowKey, FlowSample};
+use crate::backlog::{Backlog, BacklogLimits, BacklogSize};
 use crate::message::NewMessage;
-use crate::port::{Backlog, BacklogLimits, BacklogSize};
 use crate::time::Timestamp;
 
 /// A queue that changes is sampled again after this many measurements.

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::backlog::BacklogSize;
 use crate::id::ServiceName;
 use crate::message::Extras;
-use crate::port::BacklogSize;
 
 const MAX_SAMPLED: u64 = 500;
 const MIN_SAMPLED: u64 = 32;

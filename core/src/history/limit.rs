@@ -1,6 +1,7 @@
 //! The size of the database above which history is deleted.
 
-use crate::control::{Formats, State};
+use crate::control::State;
+use crate::formats::Formats;
 
 /// The most space that is left for the write-ahead log, the end of the Raft log, and what arrives between two
 /// checks.

@@ -3,9 +3,10 @@
 use imbl::ordmap::DiffItem;
 
 use super::{breaker, breaker_step, ensure, transactions, transactions_step};
+use crate::backfill::BackfillPhase;
 use crate::control::{Machine, OperatorDecisions, State};
 use crate::registry::{CheckKind, Health, MAX_INSTANCES, MAX_SERVICES, Service, TargetUrl};
-use crate::topic::{BackfillPhase, MAX_SUBSCRIBERS, Subscription};
+use crate::topic::{MAX_SUBSCRIBERS, Subscription};
 
 /// Checks the whole state and the request table. Goes through everything.
 pub fn control(machine: &Machine) -> Result<(), String> {

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::ensure;
-use crate::delivery::AttemptOutcome;
+use crate::backlog::Backlog;
 use crate::id::{MessageId, NodeId, ServiceName};
-use crate::message::Status;
-use crate::port::Backlog;
+use crate::message::{AttemptOutcome, Status};
 use crate::time::Timestamp;
 
 /// The parts of a stored message that say what happened to it.

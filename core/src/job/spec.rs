@@ -8,9 +8,9 @@ use strum::{IntoStaticStr, VariantNames};
 
 use super::record::FORGOTTEN_REASON;
 use crate::breaker::is_valid_comment;
-use crate::control::Formats;
 use crate::delivery::status_error_message;
 use crate::error::FieldError;
+use crate::formats::Formats;
 use crate::id::{MessageId, ServiceName};
 use crate::message::{Filter, MAX_LABEL_CHARS, Message, Record, Status, check_tenant};
 use crate::target_reason::{matches as reason_matches, shortened};
@@ -26,7 +26,7 @@ const MAX_TEXT_BYTES: usize = 255;
 const MAX_CAUSE_BYTES: usize = 1_024;
 /// By how much the clocks of two nodes may differ. A job never takes a message twice, whatever the clocks
 /// say.
-pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
+pub(crate) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
 /// What is done with each message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr, VariantNames)]
@@ -238,7 +238,7 @@ impl JobSpec {
     }
 
     /// The states whose messages the job goes through, in this order.
-    pub(super) fn statuses(&self) -> Vec<Status> {
+    pub(crate) fn statuses(&self) -> Vec<Status> {
         let (possible, usual) = self.action.statuses();
         let mut statuses = match self.selector.status {
             Some(status) => vec![status],
@@ -252,7 +252,7 @@ impl JobSpec {
     }
 
     /// What the store can filter by itself, so that it reads no other messages.
-    pub(super) fn filter(&self, status: Option<Status>) -> Filter {
+    pub(crate) fn filter(&self, status: Option<Status>) -> Filter {
         let selector = &self.selector;
         let is_created = !self.action.is_for_dead_letters();
         let status_error = selector.http_status.map(|status| status_error_message(status).into());
@@ -276,7 +276,7 @@ impl JobSpec {
     }
 
     /// Whether the job needs the last attempt of a message to tell if it takes it.
-    pub(super) const fn needs_last_attempt(&self) -> bool {
+    pub(crate) const fn needs_last_attempt(&self) -> bool {
         let Selector { error_contains, target_reason, subscriber, .. } = &self.selector;
         error_contains.is_some() || target_reason.is_some() || subscriber.is_some()
     }
@@ -387,9 +387,8 @@ fn contains(text: &str, part: &str) -> bool {
 mod tests {
     use super::super::record::tests::{dead, order};
     use super::*;
-    use crate::delivery::{AttemptOutcome, DeadReason};
     use crate::id::NodeId;
-    use crate::message::Attempt;
+    use crate::message::{Attempt, AttemptOutcome, DeadReason};
 
     fn failed_attempt(class: &str) -> Attempt {
         Attempt {

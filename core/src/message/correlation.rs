@@ -7,7 +7,9 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::draft::MAX_LABEL_CHARS;
 use super::{Limits, NewMessage};
-use crate::schedule;
+
+/// With the name of a schedule, the default correlation id of its runs.
+pub(crate) const SCHEDULE_CORRELATION_PREFIX: &str = "schedule:";
 
 impl NewMessage {
     /// The sender has not chosen this id, so one that is invalid, or for which the metadata has no room, is
@@ -18,7 +20,7 @@ impl NewMessage {
         }
 
         // The id of a schedule lists its runs, and stands for no single piece of work.
-        if id.starts_with(schedule::CORRELATION_PREFIX) {
+        if id.starts_with(SCHEDULE_CORRELATION_PREFIX) {
             return;
         }
 

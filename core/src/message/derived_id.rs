@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use sha2::{Digest, Sha256};
-
+use crate::digest::hash_parts;
 use crate::id::MessageId;
 use crate::time::Timestamp;
 
@@ -14,18 +13,6 @@ use crate::time::Timestamp;
 pub fn derived_id(time: Timestamp, parts: &[&[u8]]) -> MessageId {
     let millis = u64::try_from(time.as_millis()).unwrap_or(0);
     MessageId(uuid::Builder::from_unix_timestamp_millis(millis, &hash_parts(parts)).into_uuid())
-}
-
-/// The first bytes of the SHA-256 of `parts`, each with its length. Stored ids depend on it.
-pub(crate) fn hash_parts<const N: usize>(parts: &[impl AsRef<[u8]>]) -> [u8; N] {
-    let mut hash = Sha256::new();
-    for part in parts.iter().map(AsRef::as_ref) {
-        hash.update((part.len() as u64).to_le_bytes());
-        hash.update(part);
-    }
-    let mut bytes = [0; N];
-    bytes.iter_mut().zip(hash.finalize()).for_each(|(to, from)| *to = from);
-    bytes
 }
 
 /// The `deliver_at` of a message with a derived id that is stored `now`. One that comes more than a second

@@ -7,14 +7,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_types::message_input::{CheckInput, MessageInput};
+use hub_types::message::{CheckInput, MessageInput};
 
 use super::{Extras, HoldKind, IdempotencyKey, Limits, NewMessage, Priority};
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
 use crate::json::{self, JsonError, RootKind};
 use crate::parse::quotes_hint;
-use crate::registry::{is_path, is_short_text};
+use crate::text::{is_path, is_short_text};
 use crate::time::Timestamp;
 
 /// Fields of later versions: rejected, so that they are not silently ignored.

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::{Record, Status};
-use crate::delivery::DeadReason;
+use super::{DeadReason, Record, Status};
 use crate::id::{MessageId, ServiceName};
 use crate::time::Timestamp;
 

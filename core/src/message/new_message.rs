@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Extras, Message, Status};
-use crate::delivery::DeadReason;
+use super::{DeadReason, Extras, Message, Status};
+use crate::backlog::BACKLOG_FULL_ERROR;
 use crate::id::{MessageId, ServiceName};
-use crate::port::BACKLOG_FULL_ERROR;
+use crate::json::MAX_CONTENT_DEPTH;
 use crate::time::Timestamp;
 use crate::transaction::TransactionId;
 
@@ -31,7 +31,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             max_content_bytes: 1 << 20,
-            max_depth: 128,
+            max_depth: MAX_CONTENT_DEPTH,
             max_metadata_bytes: 16 << 10,
             max_metadata_entries: 64,
             max_delay: Duration::from_secs(365 * 24 * 3600),

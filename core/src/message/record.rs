@@ -6,14 +6,11 @@ use hub_types::message::AttemptView;
 use hub_types::target_reason;
 use serde::{Deserialize, Serialize};
 
-use super::{Extras, Priority, SagaExtras, Status};
-use crate::delivery::AttemptOutcome;
+use super::{AttemptOutcome, Extras, Flow, MetadataValues, Priority, SagaExtras, Status};
 use crate::hold::NEVER_RELEASED;
 use crate::id::{InstanceId, MessageId, NodeId, SagaId, ServiceName};
 use crate::origin::ScheduleOrigin;
-use crate::stats::Flow;
 use crate::time::Timestamp;
-use crate::topic::MetadataValues;
 
 /// The parts of a message that do not change after acceptance: the envelope that is sent to the target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use hub_types::message::ReplyView;
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::{Attempt, Limits, Record, Status};
-use crate::delivery::AttemptOutcome;
+use super::{Attempt, AttemptOutcome, Limits, Record, Status};
 use crate::json::{self, RootKind};
 
 /// The longest reply, in bytes.

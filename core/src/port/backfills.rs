@@ -1,4 +1,4 @@
-//! What a [backfill](crate::topic::Backfill) needs from the message store.
+//! What a [backfill](crate::backfill::Backfill) needs from the message store.
 
 use std::time::Instant;
 
@@ -6,15 +6,7 @@ use async_trait::async_trait;
 
 use super::StoreError;
 use crate::id::{MessageId, ServiceName};
-
-/// A subscription, as the store knows it from its copies.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SubscriptionId {
-    /// The topic.
-    pub topic: ServiceName,
-    /// The subscriber.
-    pub subscriber: ServiceName,
-}
+use crate::topic::SubscriptionId;
 
 /// A copy with the hold [`Backfill`](crate::message::HoldKind::Backfill).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

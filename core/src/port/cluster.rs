@@ -7,7 +7,8 @@ use async_trait::async_trait;
 use strum::{IntoStaticStr, VariantNames};
 
 use super::ProposeError;
-use crate::control::{Formats, RestoreHold};
+use crate::control::RestoreHold;
+use crate::formats::Formats;
 use crate::id::NodeId;
 use crate::replica::Divergence;
 use crate::time::Timestamp;

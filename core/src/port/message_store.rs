@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use super::{Backlog, BacklogBound, BacklogLimits, BacklogSize};
+use crate::backlog::{Backlog, BacklogBound, BacklogLimits, BacklogSize};
 use crate::control::ArchiveRow;
-use crate::delivery::DeadReason;
 use crate::fairness::{FlowCounts, FlowSample};
 use crate::id::{MessageId, ServiceName};
 use crate::message::{
-    Attempt, Cursor, DeadGroups, Filter, Fingerprint, IdempotencyKey, NewMessage, Page, Record, Status,
+    Attempt, Cursor, DeadGroups, DeadReason, Filter, Fingerprint, IdempotencyKey, NewMessage, Page, Record,
+    Status,
 };
 use crate::time::Timestamp;
 
@@ -112,9 +112,6 @@ pub enum AcceptRefusal {
     #[error("the message to replace is no dead letter")]
     NotReplaceable,
 }
-
-/// The error message of a dead letter `backlog_full`.
-pub const BACKLOG_FULL_ERROR: &str = "the backlog of its target was full";
 
 /// How the messages of a batch are accepted. A [denied](NewMessage::is_denied) copy is stored as a dead
 /// letter, whatever its target's backlog holds.

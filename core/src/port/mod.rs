@@ -2,7 +2,6 @@
 
 mod audit_log;
 mod backfills;
-mod backlog;
 mod backups;
 mod breaker;
 mod breaker_projection;
@@ -25,8 +24,7 @@ mod transaction_projection;
 mod transactions;
 
 pub use audit_log::AuditLog;
-pub use backfills::{BackfillStore, HeldCopy, SubscriptionId};
-pub use backlog::{Backlog, BacklogBound, BacklogLimits, BacklogSize};
+pub use backfills::{BackfillStore, HeldCopy};
 pub use backups::{Backup, BackupError, BackupScope, Backups};
 pub use breaker::{BreakerPeers, BreakerView, LiveBreaker, PeerWindow};
 pub use breaker_projection::{BreakerProjection, BreakerSnapshot, ProjectionError};
@@ -51,8 +49,8 @@ pub use health::{
 pub use markers::{ControlReader, MarkerStatus, MarkerStore};
 pub use message_replicas::{MessageReplicas, NoReplicas};
 pub use message_store::{
-    AcceptMode, AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, CancelOutcome, Consistency, DeadLetterOutcome,
-    Erasure, KeyUse, MessageStore, RetryScope, StoreError, SweepReport,
+    AcceptMode, AcceptRefusal, Accepted, CancelOutcome, Consistency, DeadLetterOutcome, Erasure, KeyUse,
+    MessageStore, RetryScope, StoreError, SweepReport,
 };
 pub use replicator::{Committed, Leadership, ProposeError, ReadError, Replicator, Stamper};
 pub use shared_cache::{CacheError, SharedCache, is_cacheable};

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use super::{BacklogSize, StoreError};
+use super::StoreError;
+use crate::backlog::BacklogSize;
 use crate::control::{ArchiveRow, transaction_from_bytes};
 use crate::id::{MessageId, SagaId, ServiceName};
 use crate::message::{HoldKind, Status};

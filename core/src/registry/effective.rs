@@ -14,10 +14,9 @@ use serde_json::value::RawValue;
 
 use super::{
     BodyFormat, CheckKind, DeliveryMode, DeliverySettings, HealthCheck, KeyFormat, KeyOrdering,
-    OwnedSettings, Service,
+    OwnedSettings, Registration, Service,
 };
 use crate::breaker;
-use crate::control::Registration;
 use crate::delivery::RetryPolicy;
 
 /// Converts both ways between an enum of the API and its twin in the registry.

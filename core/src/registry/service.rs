@@ -8,9 +8,8 @@ use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantNames};
 use subtle::ConstantTimeEq as _;
 
-use super::{Health, HealthCheck, OwnedSettings};
+use super::{Health, HealthCheck, OwnedSettings, Registration};
 use crate::breaker;
-use crate::control::Registration;
 use crate::delivery::RetryPolicy;
 use crate::id::{InstanceId, ServiceName};
 use crate::limit::Rate;

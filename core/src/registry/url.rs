@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use crate::hash::StableHash;
 use crate::id::{InstanceId, NameError};
+use crate::text::is_plain_path;
 
 /// The longest URL that is accepted.
 pub const MAX_URL_LEN: usize = 2_048;
@@ -151,50 +152,6 @@ fn parse_host(host: &str) -> Result<Host, UrlError> {
         Ok(Host::Name(name))
     } else {
         Err(UrlError::Host)
-    }
-}
-
-/// A path as part of a URL: empty, or `/` and segments of unreserved characters, sub-delimiters, `:`, `@` and
-/// `%XX`.
-pub(crate) fn is_plain_path(path: &str) -> bool {
-    if path.is_empty() {
-        return true;
-    }
-    let Some(rest) = path.strip_prefix('/') else { return false };
-    rest.split('/').all(|segment| !is_dot_segment(segment) && is_plain_segment(segment.as_bytes()))
-}
-
-/// Whether a segment is `.` or `..`, however it is written.
-fn is_dot_segment(segment: &str) -> bool {
-    [".", "..", "%2e", ".%2e", "%2e.", "%2e%2e"].iter().any(|dots| segment.eq_ignore_ascii_case(dots))
-}
-
-fn is_plain_segment(mut bytes: &[u8]) -> bool {
-    loop {
-        bytes = match bytes {
-            [] => return true,
-            [b'%', high, low, rest @ ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => rest,
-            [byte, rest @ ..] if byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(byte) => rest,
-            _ => return false,
-        };
-    }
-}
-
-impl TargetUrl {
-    /// The id of an instance that registers without one. It is derived from the URL, so that registering
-    /// again changes nothing.
-    ///
-    /// # Errors
-    /// The host gives no valid id.
-    pub fn instance_id(&self) -> Result<InstanceId, NameError> {
-        let normal = self.to_string();
-        let authority = normal.split_once("://").map_or(normal.as_str(), |(_, authority)| authority);
-        let authority = authority.split_once('/').map_or(authority, |(host, _)| host);
-        let mut id = authority.replace([':', '[', ']'], "-");
-        if !self.path.is_empty() || id.len() > 80 {
-            id = format!("{id:.80}-{:016x}", StableHash::default().text(&normal).finish());
-        }
-        id.trim_start_matches(['-', '.', '_']).parse()
     }
 }
 

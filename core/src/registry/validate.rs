@@ -1,18 +1,16 @@
-//! The rules for registrations and subscriptions. The API uses them to report every bad field. Every replica
-//! applies them again, so nothing here may depend on configuration, locale or the version of a library.
+//! The rules for registrations. The API uses them to report every bad field. Every replica applies them
+//! again, so nothing here may depend on configuration, locale or the version of a library.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 
-use super::url::is_plain_path;
-use super::{BodyFormat, CheckKind, DeliveryMode, DeliverySettings, HealthCheck, TargetUrl};
+use super::{BodyFormat, CheckKind, DeliveryMode, DeliverySettings, HealthCheck, Registration, TargetUrl};
 use crate::breaker;
-use crate::control::Registration;
 use crate::delivery::RetryPolicy;
 use crate::error::FieldError;
 use crate::json::{self, RootKind};
-use crate::topic::Subscription;
+use crate::text::{MAX_PATH, check_list, check_text, is_path};
 
 /// Most services of a cluster.
 pub const MAX_SERVICES: usize = 10_000;
@@ -24,12 +22,9 @@ const MAX_METADATA_ENTRIES: usize = 64;
 const MAX_METADATA_DEPTH: usize = 128;
 const MAX_HEADERS: usize = 32;
 const MAX_HEADER_VALUE: usize = 8_192;
-const MAX_MESSAGE_TYPES: usize = 100;
-const MAX_FILTER_NAMES: usize = 10;
-const MAX_FILTER_VALUES: usize = 100;
+pub(crate) const MAX_MESSAGE_TYPES: usize = 100;
 const MAX_TAGS: usize = 50;
 const MAX_STATUSES: usize = 64;
-const MAX_PATH: usize = 1_024;
 const MAX_DEREGISTER_S: u32 = 30 * 86_400;
 
 /// Headers that belong to the connection, to the body, or to the hub itself.
@@ -88,35 +83,6 @@ pub fn check_registration(registration: &Registration) -> Vec<FieldError> {
     errors
 }
 
-/// Every bad field of a subscription; empty if it is good.
-#[must_use]
-pub fn check_subscription(subscription: &Subscription) -> Vec<FieldError> {
-    let mut errors = Vec::new();
-    check_list(&mut errors, "/message_types", &subscription.message_types, MAX_MESSAGE_TYPES);
-    if let Some(label) = &subscription.label {
-        check_text(&mut errors, "/label", label);
-    }
-    if subscription.metadata.len() > MAX_FILTER_NAMES {
-        errors
-            .push(FieldError::invalid("/metadata", format!("must have at most {MAX_FILTER_NAMES} entries")));
-        return errors;
-    }
-    for (name, values) in &subscription.metadata {
-        let pointer = format!("/metadata{}", json::pointer(name));
-        if !is_short_text(name) {
-            errors.push(FieldError::invalid(
-                "/metadata",
-                "must have names of 1 to 100 characters, none of them a control character",
-            ));
-        } else if values.is_empty() {
-            errors.push(FieldError::invalid(pointer, "must list at least one value"));
-        } else {
-            check_list(&mut errors, &pointer, values, MAX_FILTER_VALUES);
-        }
-    }
-    errors
-}
-
 /// What is wrong with a signing secret, if anything. Nodes make or check the secrets, so a bad one is the
 /// fault of a node.
 #[must_use]
@@ -128,12 +94,6 @@ pub fn check_secret(secret: &str) -> Option<FieldError> {
     (!good).then(|| FieldError::invalid("/secret", "must be whsec_ and 24 to 128 characters of base64"))
 }
 
-/// True for 1 to 100 characters without control characters: message types, tags, versions.
-#[must_use]
-pub fn is_short_text(text: &str) -> bool {
-    (1..=100).contains(&text.chars().count()) && !text.chars().any(char::is_control)
-}
-
 fn check_range<T: PartialOrd + Display>(
     errors: &mut Vec<FieldError>,
     pointer: impl Display,
@@ -143,30 +103,6 @@ fn check_range<T: PartialOrd + Display>(
 ) {
     if value < min || value > max {
         errors.push(FieldError::invalid(pointer.to_string(), format!("must be {min} to {max}")));
-    }
-}
-
-fn check_text(errors: &mut Vec<FieldError>, pointer: &str, text: &str) {
-    if !is_short_text(text) {
-        errors.push(FieldError::invalid(
-            pointer,
-            "must be 1 to 100 characters, none of them a control character",
-        ));
-    }
-}
-
-fn check_list<T: AsRef<str>>(errors: &mut Vec<FieldError>, pointer: &str, items: &[T], max: usize) {
-    if items.len() > max {
-        errors.push(FieldError::invalid(pointer, format!("must have at most {max} entries")));
-        return;
-    }
-    let mut seen = BTreeSet::new();
-    for (position, item) in items.iter().enumerate() {
-        let pointer = format!("{pointer}/{position}");
-        check_text(errors, &pointer, item.as_ref());
-        if !seen.insert(item.as_ref()) {
-            errors.push(FieldError::invalid(pointer, "is there twice"));
-        }
     }
 }
 
@@ -212,13 +148,6 @@ fn check_instances(errors: &mut Vec<FieldError>, registration: &Registration) {
         }
         check_range(errors, format_args!("/instances/{position}/weight"), *weight, 1, 1_000);
     }
-}
-
-/// Whether this path can be appended to a service's URL: it must start with `/`, and be a plain path of at
-/// most 1024 characters.
-#[must_use]
-pub fn is_path(path: &str) -> bool {
-    path.starts_with('/') && path.len() <= MAX_PATH && is_plain_path(path)
 }
 
 fn check_path(errors: &mut Vec<FieldError>, pointer: &str, path: &str) {

@@ -8,9 +8,10 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::{Outcome, Saga};
-use crate::control::Formats;
+use crate::digest::hash_parts;
+use crate::formats::Formats;
 use crate::id::MessageId;
-use crate::message::{Extras, NewMessage, Template, derived_id, hash_parts};
+use crate::message::{Extras, NewMessage, Template, derived_id};
 use crate::time::Timestamp;
 
 impl Saga {

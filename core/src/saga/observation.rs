@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use super::{Outcome, Report};
-use crate::delivery::{AttemptOutcome, DeadReason, Unreadable, refuses_content};
-use crate::message::{Attempt, Record, Status};
+use crate::delivery::{Unreadable, refuses_content};
+use crate::message::{Attempt, AttemptOutcome, DeadReason, Record, Status};
 use crate::topic::copies_of;
 
 /// The status with which a participant rejects a step for good.

@@ -8,7 +8,7 @@ use strum::{IntoStaticStr, VariantNames};
 use uuid::Uuid;
 
 use super::{Definition, Signal, Step, Wait};
-use crate::control::Formats;
+use crate::formats::Formats;
 use crate::id::{MessageId, SagaId, ServiceName};
 use crate::message::{Extras, NewMessage, SagaExtras, derived_id};
 use crate::origin::{SagaOrigin, SagaPhase};

@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use super::Outcome::{Delivered, Failed, NotSent, Rejected};
 use super::*;
-use crate::control::Formats;
 use crate::delivery::{self, AttemptResult, RetryPolicy, TargetResponse, TransportError};
+use crate::formats::Formats;
 use crate::id::{NodeId, SagaId};
 use crate::message::Status::{Cancelled, DeadLetter, Discarded};
 use crate::message::{self, Attempt, Record, Template};

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Cause, Definition, Move, Outcome, Progress, Report, Resolution, Saga, Signal, Status, StuckReason, Wait,
 };
-use crate::control::Formats;
+use crate::formats::Formats;
 use crate::id::{MessageId, SagaId};
 use crate::message::derived_id;
 use crate::origin::SagaPhase;

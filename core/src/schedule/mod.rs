@@ -16,6 +16,3 @@ pub use record::{
 };
 pub use timetable::{Due, MAX_INTERVAL_S, MISFIRE_THRESHOLD, Timetable, Timing};
 pub use values::{ScheduleField, ScheduleValues, ScheduledMessage};
-
-/// With the name of a schedule, the default correlation id of its runs.
-pub(crate) const CORRELATION_PREFIX: &str = "schedule:";

@@ -9,9 +9,9 @@ use strum::{IntoStaticStr, VariantNames};
 use super::{Due, MISFIRE_THRESHOLD, Timetable, Timing};
 use crate::error::FieldError;
 use crate::id::{MessageId, ScheduleName};
-use crate::message::{Extras, Filter, NewMessage, Template, derived_id};
+use crate::message::{Extras, Filter, NewMessage, SCHEDULE_CORRELATION_PREFIX, Template, derived_id};
 use crate::origin::ScheduleOrigin;
-use crate::registry::is_short_text;
+use crate::text::is_short_text;
 use crate::time::{Moment, Timestamp};
 
 /// Most schedules of a cluster.
@@ -279,5 +279,5 @@ impl Firing {
 }
 
 fn correlation_id(schedule: &ScheduleName) -> String {
-    format!("{}{schedule}", super::CORRELATION_PREFIX)
+    format!("{SCHEDULE_CORRELATION_PREFIX}{schedule}")
 }

@@ -5,33 +5,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::ServiceName;
-use crate::message::Extras;
-
 /// The upper bounds of the histogram of attempts, in milliseconds. The last is the longest lease. Nodes
 /// exchange histograms, so all versions must have the same bounds.
 const DURATION_BOUNDS_MS: [u32; 18] = [
     1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 60_000, 300_000, 3_600_000,
     43_200_000,
 ];
-
-/// The messages from one sender to one target.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Flow {
-    /// A service or a topic.
-    pub sender: ServiceName,
-    /// A service or a topic.
-    pub target: ServiceName,
-}
-
-impl Flow {
-    /// The flow of a message. A subscriber's copy comes from its topic.
-    #[must_use]
-    pub fn new(sender: &ServiceName, target: &ServiceName, extras: Option<&Extras>) -> Self {
-        let sender = extras.and_then(|extras| extras.topic.as_ref()).unwrap_or(sender);
-        Self { sender: sender.clone(), target: target.clone() }
-    }
-}
 
 /// Messages and attempts within a period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use super::{Concurrency, Counts, Flow, Query, Range, Report};
+use super::{Concurrency, Counts, Query, Range, Report};
 use crate::access::Denial;
 use crate::id::ServiceName;
+use crate::message::Flow;
 use crate::time::Timestamp;
 
 /// Most flows and most backlogs in one step. Busy flows come early in a step, so it is the rare ones that are

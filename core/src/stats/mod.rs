@@ -9,7 +9,7 @@ mod recorder;
 mod refusals;
 mod report;
 
-pub use counts::{Counts, Flow};
+pub use counts::Counts;
 pub use outboxes::{AgedRelayReport, Outbox, Outboxes, STUCK_AFTER};
 pub use recorder::Recorder;
 pub use refusals::{REFUSAL_WINDOW, RefusalCount, RefusedSender};

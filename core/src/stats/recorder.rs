@@ -10,16 +10,14 @@ use super::history::History;
 use super::last_seen::LastSeen;
 use super::outboxes::RelayReports;
 use super::refusals::RefusalTable;
-use super::{
-    Bottlenecks, Concurrency, Counts, Flow, PausedTenants, Query, RefusalCount, RefusedSender, Report,
-};
+use super::{Bottlenecks, Concurrency, Counts, PausedTenants, Query, RefusalCount, RefusedSender, Report};
 use crate::access::Denial;
+use crate::backlog::Backlog;
 use crate::concurrency::Bottleneck;
-use crate::delivery::AttemptOutcome;
 use crate::error::Code;
 use crate::id::ServiceName;
-use crate::message::NewMessage;
-use crate::port::{AcceptMode, AcceptRefusal, Accepted, Backlog, Clock, MessageStore, StoreError};
+use crate::message::{AttemptOutcome, Flow, NewMessage};
+use crate::port::{AcceptMode, AcceptRefusal, Accepted, Clock, MessageStore, StoreError};
 
 type DenialListener = Box<dyn Fn(&Denial) + Send + Sync>;
 
@@ -122,6 +120,17 @@ impl Recorder {
         if let Some(listener) = self.denial_listener.get() {
             listener(denial);
         }
+    }
+
+    /// Counts the denial, if there is one.
+    ///
+    /// # Errors
+    /// The denial, unless its rule only reports.
+    pub fn enforce(&self, denial: Option<Denial>) -> Result<(), Denial> {
+        let Some(denial) = denial else { return Ok(()) };
+        self.count_denial(&denial);
+
+        if denial.is_enforced() { Err(denial) } else { Ok(()) }
     }
 
     /// Sets a listener for all denials. Only the first call counts.

@@ -9,11 +9,12 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use strum::IntoStaticStr;
 
-use super::{AgedRelayReport, Counts, Flow, RefusalCount};
+use super::{AgedRelayReport, Counts, RefusalCount};
 use crate::access::Denial;
 use crate::concurrency::Bottleneck;
 use crate::fairness::PausedTenant;
 use crate::id::ServiceName;
+use crate::message::Flow;
 use crate::time::Timestamp;
 
 /// Most values of a sparkline.

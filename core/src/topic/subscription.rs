@@ -1,16 +1,26 @@
 //! A subscription, and which publications its filters let through.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hub_types::pattern::matches_pattern;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 
+use crate::id::ServiceName;
+use crate::message::MetadataValues;
 use crate::registry::Service;
 
 /// Most subscribers of a topic.
 pub const MAX_SUBSCRIBERS: usize = 100;
+
+/// A subscription, as the store knows it from its copies.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SubscriptionId {
+    /// The topic.
+    pub topic: ServiceName,
+    /// The subscriber.
+    pub subscriber: ServiceName,
+}
 
 /// Which publications of a topic a service gets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,33 +57,6 @@ impl Subscription {
             && self.metadata.iter().all(|(name, allowed)| {
                 metadata.get(name).is_some_and(|value| allowed.iter().any(|allowed| **allowed == *value))
             })
-    }
-}
-
-/// The entries of a message's metadata that a filter can match: strings, and numbers and booleans as they are
-/// written.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MetadataValues(HashMap<String, String>);
-
-impl MetadataValues {
-    /// Reads the metadata of a message.
-    #[must_use]
-    pub fn parse(metadata: Option<&str>) -> Self {
-        // It was checked when the message was accepted.
-        let entries: Option<HashMap<String, &RawValue>> =
-            metadata.and_then(|text| serde_json::from_str(text).ok());
-        let scalar = |(name, value): (String, &RawValue)| match value.get().as_bytes().first()? {
-            b'"' => Some((name, serde_json::from_str(value.get()).ok()?)),
-            b'{' | b'[' | b'n' => None,
-            _ => Some((name, value.get().to_owned())),
-        };
-        Self(entries.into_iter().flatten().filter_map(scalar).collect())
-    }
-
-    /// The value of an entry.
-    #[must_use]
-    pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
     }
 }
 

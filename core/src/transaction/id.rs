@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::control::ArchiveRow;
+use crate::digest::archive_key_id;
 use crate::hash::StableHash;
 use crate::id::{IdError, parse_id};
 
@@ -46,7 +46,7 @@ impl TransactionId {
     /// Under this id, the archive finds the transaction that `owner` began with the idempotency key `key`.
     #[must_use]
     pub fn from_key(owner: &str, key: &str) -> Self {
-        Self(ArchiveRow::key_id(&[owner, key]))
+        Self(archive_key_id(&[owner, key]))
     }
 
     /// Log index of the entry with which it began.

@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hub_core::backlog::{BacklogLimits, BacklogSize};
 use hub_core::breaker;
-use hub_core::control::{Formats, State};
+use hub_core::control::State;
+use hub_core::formats::Formats;
 use hub_core::history::HistoryLimit;
-use hub_core::port::{BacklogLimits, BacklogSize};
 use hub_outbound::Proxies;
 use hub_storage::rabbitmq::Prefix;
 use hub_storage::sqlite::DiskLimit;

@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use hub_core::control::{Formats, State};
+use hub_core::control::State;
+use hub_core::formats::Formats;
 use hub_core::port::{Clock as _, Replicator as _, Submitted};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::ControlGroup;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use hub_core::control::{Command, Formats, State};
+use hub_core::control::{Command, State};
+use hub_core::formats::Formats;
 use hub_core::port::{Clock as _, Submitted};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;

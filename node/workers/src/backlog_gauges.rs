@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use hub_core::backlog::Backlog;
 use hub_core::id::ServiceName;
 use hub_core::message::BlockedKeyCount;
-use hub_core::port::{Backlog, Clock, ConsumerQueue, MessageStore, StoreError};
+use hub_core::port::{Clock, ConsumerQueue, MessageStore, StoreError};
 use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;

@@ -44,7 +44,8 @@ impl Worker for StateRelay {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use hub_core::control::{Formats, Member, RestoreHold};
+    use hub_core::control::{Member, RestoreHold};
+    use hub_core::formats::Formats;
     use hub_core::id::NodeId;
     use hub_core::time::Timestamp;
     use tokio_util::sync::CancellationToken;

@@ -205,7 +205,8 @@ mod tests {
     use std::pin::pin;
 
     use futures::poll;
-    use hub_core::port::{BacklogLimits, MessageStore};
+    use hub_core::backlog::BacklogLimits;
+    use hub_core::port::MessageStore;
 
     use super::*;
     use crate::testing::embedded_store::EmbeddedStore;

@@ -4,7 +4,8 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::port::{BackfillStore, HeldCopy, HoldResolution, StoreError, SubscriptionId};
+use hub_core::port::{BackfillStore, HeldCopy, HoldResolution, StoreError};
+use hub_core::topic::SubscriptionId;
 
 use super::error::PgError;
 use super::{Store, held, row, settle};

@@ -3,8 +3,8 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use hub_core::backlog::Backlog;
 use hub_core::id::ServiceName;
-use hub_core::port::Backlog;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 

@@ -5,11 +5,12 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
+use hub_core::backlog::BacklogSize;
 use hub_core::delivery::{Claim, LEASE_EXPIRED_ERROR, LEASE_GRACE_PERIOD};
 use hub_core::fairness::{FlowCounts, FlowKey};
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::message::{AGING_INTERVAL, Attempt};
-use hub_core::port::{BacklogSize, Claimed, FreeSlots, StoreError};
+use hub_core::port::{Claimed, FreeSlots, StoreError};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;

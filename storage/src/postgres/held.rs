@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::LazyLock;
 use std::time::Instant;
 
+use hub_core::backlog::BacklogSize;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::Status;
-use hub_core::port::{BacklogSize, HeldMessage, HoldResolution, StoreError};
+use hub_core::port::{HeldMessage, HoldResolution, StoreError};
 use hub_core::time::Timestamp;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;

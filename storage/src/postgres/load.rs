@@ -6,9 +6,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use hub_core::backlog::{Backlog, BacklogBound, BacklogLimits, BacklogSize};
 use hub_core::id::ServiceName;
 use hub_core::message::NewMessage;
-use hub_core::port::{Backlog, BacklogBound, BacklogLimits, BacklogSize, Clock};
+use hub_core::port::Clock;
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::backlog::BacklogLimits;
 use hub_core::id::NodeId;
-use hub_core::port::{BacklogLimits, Clock, ControlReader, DeliverySlots, IdSource};
+use hub_core::port::{Clock, ControlReader, DeliverySlots, IdSource};
 use hub_core::reloadable::Reloadable;
 use parking_lot::Mutex;
 

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::Priority;
+use hub_core::message::{DeadReason, Priority};
 
 /// A message to publish.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,10 +5,11 @@ use std::sync::LazyLock;
 use std::time::Instant;
 
 use async_trait::async_trait;
+use hub_core::backlog::BacklogSize;
 use hub_core::fairness::{FlowCounts, FlowKey, FlowSample, Head, SampledMessage};
 use hub_core::id::ServiceName;
 use hub_core::message::Priority;
-use hub_core::port::{BacklogSize, StoreError};
+use hub_core::port::StoreError;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use hub_core::backlog::{Backlog, BacklogSize};
 use hub_core::control::ArchiveRow;
 use hub_core::delivery::Settlement;
 use hub_core::fairness::{FlowCounts, FlowSample, TenantKey};
@@ -13,9 +14,9 @@ use hub_core::message::{
     Attempt, Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status,
 };
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogSize, CancelOutcome, Claimed, Consistency,
-    DeadLetterOutcome, DeliveryQueue, Erasure, FreeSlots, HeldMessage, HoldResolution, KeyUse, MessageStore,
-    QueueSignal, RetryScope, StoreError, SweepReport, TransactionStore,
+    AcceptMode, AcceptRefusal, Accepted, CancelOutcome, Claimed, Consistency, DeadLetterOutcome,
+    DeliveryQueue, Erasure, FreeSlots, HeldMessage, HoldResolution, KeyUse, MessageStore, QueueSignal,
+    RetryScope, StoreError, SweepReport, TransactionStore,
 };
 use hub_core::time::Timestamp;
 use uuid::Uuid;

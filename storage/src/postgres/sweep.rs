@@ -4,8 +4,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use hub_core::delivery::DeadReason;
 use hub_core::id::ServiceName;
+use hub_core::message::DeadReason;
 use hub_core::port::{StoreError, SweepReport};
 use sqlx::postgres::PgRow;
 

@@ -143,7 +143,7 @@ pub(super) fn decode(prefix: &Prefix, delivery: &Delivery) -> Option<MessageBatc
 
 #[cfg(test)]
 mod tests {
-    use hub_core::delivery::DeadReason;
+    use hub_core::message::DeadReason;
     use uuid::Uuid;
 
     use super::*;

@@ -4,11 +4,12 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
+use hub_core::backlog::BacklogLimits;
 use hub_core::delivery::{Claim, LEASE_GRACE_PERIOD};
 use hub_core::fairness::FlowKey;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
-use hub_core::port::{BacklogLimits, Claimed, DeliverySlots, QueueSignal, Stamper, StoreListener, Submitted};
+use hub_core::port::{Claimed, DeliverySlots, QueueSignal, Stamper, StoreListener, Submitted};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -14,11 +14,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::backlog::BacklogLimits;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Message, NewMessage};
 use hub_core::port::{
-    AppliedMark, BacklogLimits, Entry, FreeSlots, PendingSnapshot, QueueSignal, SnapshotFile, SnapshotReader,
-    StateMachine, StateMachineError, Submitted,
+    AppliedMark, Entry, FreeSlots, PendingSnapshot, QueueSignal, SnapshotFile, SnapshotReader, StateMachine,
+    StateMachineError, Submitted,
 };
 use hub_core::time::Timestamp;
 use uuid::Uuid;

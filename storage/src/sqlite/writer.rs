@@ -17,11 +17,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use hub_core::backlog::{Backlog, BacklogSize};
 use hub_core::codec::Command as _;
 use hub_core::fairness::FlowCounts;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Message, Record, Summary};
-use hub_core::port::{AppliedMark, Backlog, BacklogSize, Checkpoint, Entry};
+use hub_core::port::{AppliedMark, Checkpoint, Entry};
 use hub_core::replica::ReplicaHash;
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
+use hub_core::backlog::BacklogBound;
+use hub_core::delivery::SettleOutcome;
 use hub_core::id::ServiceName;
-use hub_core::message::{Fingerprint, IdempotencyKey, NewMessage, Status};
-use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, BacklogBound, Consistency, KeyUse, QueueSignal};
+use hub_core::message::{AttemptOutcome, DeadReason, Fingerprint, IdempotencyKey, NewMessage, Status};
+use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, Consistency, KeyUse, QueueSignal};
 
 use super::fixtures::{message_id, service};
 use super::{BACKLOG, CaseResult, Failure, Harness, MAX_BACKLOG, ensure, ensure_eq};

@@ -4,9 +4,10 @@ use hub_core::control::State;
 use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{HoldKind, NewMessage};
-use hub_core::port::{AcceptMode, SubscriptionId};
+use hub_core::port::AcceptMode;
+use hub_core::publication::Publication;
 use hub_core::time::Timestamp;
-use hub_core::topic::{Publication, copies_of};
+use hub_core::topic::{SubscriptionId, copies_of};
 
 use super::fixtures::service;
 use super::{BACKLOG, CaseResult, Failure, Harness, ensure, ensure_eq};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use hub_core::delivery::{Ack, DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, SettleOutcome, Settlement};
 use hub_core::id::MessageId;
-use hub_core::message::{BlockCause, BlockedKey, BlockedKeyCount, NewMessage, Status};
+use hub_core::message::{BlockCause, BlockedKey, BlockedKeyCount, DeadReason, NewMessage, Status};
 use hub_core::port::{AcceptMode, AcceptRefusal, AckOutcome};
 
 use super::fixtures::{LEASE, MAX_AGE, service};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::MessageId;
-use hub_core::message::Status;
+use hub_core::message::{AttemptOutcome, DeadReason, Status};
 use hub_core::port::{CancelOutcome, Consistency, DeadLetterOutcome, StoreError};
 
 use super::fixtures::{LEASE, message_id};

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Attempt, DeadGroup, DeadGroups, Filter, NewMessage, Status};
+use hub_core::message::{
+    Attempt, AttemptOutcome, DeadGroup, DeadGroups, DeadReason, Filter, NewMessage, Status,
+};
 
 use super::fixtures::service;
 use super::{CaseResult, Failure, Harness, ensure, ensure_eq};

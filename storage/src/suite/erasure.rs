@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use hub_core::control::ArchiveRow;
-use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
+use hub_core::delivery::SettleOutcome;
 use hub_core::id::MessageId;
-use hub_core::message::{Filter, Fingerprint, IdempotencyKey, NewMessage, Status};
+use hub_core::message::{
+    AttemptOutcome, DeadReason, Filter, Fingerprint, IdempotencyKey, NewMessage, Status,
+};
 use hub_core::port::Erasure;
 use uuid::Uuid;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, SettleOutcome, Settlement};
+use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::MessageId;
-use hub_core::message::{Attempt, Status};
+use hub_core::message::{Attempt, AttemptOutcome, Status};
 use hub_core::port::RetryScope;
 
 use super::fixtures::service;

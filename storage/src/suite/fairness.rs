@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use hub_core::backlog::BacklogBound;
 use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::message::{Filter, NewMessage};
-use hub_core::port::{AcceptMode, AcceptRefusal, BacklogBound, Clock};
+use hub_core::port::{AcceptMode, AcceptRefusal, Clock};
 
 use super::fixtures::service;
 use super::{CaseResult, Failure, Harness, MAX_BACKLOG, MAX_SCHEDULED, ensure, ensure_eq};

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use hub_core::delivery::{Ack, AttemptOutcome, Claim, SettleOutcome, Settlement};
+use hub_core::backlog::Backlog;
+use hub_core::delivery::{Ack, Claim, SettleOutcome, Settlement};
 use hub_core::fairness::FlowRules;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
-use hub_core::message::{Attempt, NewMessage, Priority, Record, Status};
+use hub_core::message::{Attempt, AttemptOutcome, NewMessage, Priority, Record, Status};
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, AckOutcome, Backlog, Claimed, Clock, Consistency, DeliverySlots,
-    FreeSlots, IdSource, Take,
+    AcceptMode, AcceptRefusal, Accepted, AckOutcome, Claimed, Clock, Consistency, DeliverySlots, FreeSlots,
+    IdSource, Take,
 };
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;

@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
+use hub_core::delivery::SettleOutcome;
 use hub_core::fairness::{FlowRules, TenantKey};
-use hub_core::message::{HoldKind, NewMessage};
+use hub_core::message::{AttemptOutcome, DeadReason, HoldKind, NewMessage};
 use hub_core::port::{AcceptMode, Claimed, Clock, HoldResolution};
 
 use super::fairness::of_tenant;

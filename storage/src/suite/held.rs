@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use hub_core::backlog::BacklogSize;
 use hub_core::id::MessageId;
 use hub_core::message::{Filter, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority, Status};
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, BacklogSize, CancelOutcome, DeadLetterOutcome, HeldMessage, HoldResolution,
-    QueueSignal, SweepReport,
+    AcceptMode, AcceptRefusal, CancelOutcome, DeadLetterOutcome, HeldMessage, HoldResolution, QueueSignal,
+    SweepReport,
 };
 use hub_core::transaction::TransactionId;
 use uuid::Uuid;

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::delivery::{
-    Ack, AttemptOutcome, Claim, ConsumerLease, DeadReason, LEASE_EXPIRED_ERROR, Nack, RetryPolicy,
-    SettleOutcome, Settlement,
+    Ack, Claim, ConsumerLease, LEASE_EXPIRED_ERROR, Nack, RetryPolicy, SettleOutcome, Settlement,
 };
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{ClaimHolder, ClaimSummary, NewMessage, Status, Summary};
+use hub_core::message::{AttemptOutcome, ClaimHolder, ClaimSummary, DeadReason, NewMessage, Status, Summary};
 use hub_core::port::{
     AckOutcome, CancelOutcome, Claimed, Clock, Consistency, FreeSlots, StoreListener, Take,
 };

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
+use hub_core::delivery::SettleOutcome;
 use hub_core::id::MessageId;
-use hub_core::message::{Filter, ListOrder, MAX_PAGE_BYTES, Status};
+use hub_core::message::{AttemptOutcome, DeadReason, Filter, ListOrder, MAX_PAGE_BYTES, Status};
 
 use super::fixtures::service;
 use super::{CaseResult, Failure, Harness, ensure, ensure_eq};

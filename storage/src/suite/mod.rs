@@ -42,9 +42,9 @@ use std::time::Duration;
 pub use archive::ended_transaction;
 pub use every_field::{check_every_field, full_message};
 pub use fixtures::{ManualClock, RealClock, SequentialIds, TestSlots, plain_message};
+use hub_core::backlog::{BacklogLimits, BacklogSize};
 use hub_core::port::{
-    AuditLog, BackfillStore, BacklogLimits, BacklogSize, ConsumerQueue, DeliveryQueue, MessageStore,
-    StoreError, TransactionStore,
+    AuditLog, BackfillStore, ConsumerQueue, DeliveryQueue, MessageStore, StoreError, TransactionStore,
 };
 use hub_core::time::Timestamp;
 pub use local::store_ports;

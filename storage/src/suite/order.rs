@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
+use hub_core::backlog::BacklogSize;
+use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::hash::StableHash;
 use hub_core::id::MessageId;
-use hub_core::message::{HoldKind, NewMessage, Priority, Status};
-use hub_core::port::{AcceptMode, AckOutcome, BacklogSize, Claimed, HoldResolution};
+use hub_core::message::{AttemptOutcome, DeadReason, HoldKind, NewMessage, Priority, Status};
+use hub_core::port::{AcceptMode, AckOutcome, Claimed, HoldResolution};
 
 use super::fixtures::{MAX_AGE, service};
 use super::{CaseResult, Failure, Harness, ensure, ensure_eq};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, SettleOutcome};
+use hub_core::delivery::SettleOutcome;
 use hub_core::id::MessageId;
-use hub_core::message::{NewMessage, Priority, Status};
+use hub_core::message::{AttemptOutcome, NewMessage, Priority, Status};
 use hub_core::port::{Claimed, RetryScope};
 
 use super::fixtures::{LEASE, service};

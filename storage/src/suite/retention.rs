@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
+use hub_core::delivery::SettleOutcome;
 use hub_core::id::MessageId;
-use hub_core::message::Status;
+use hub_core::message::{AttemptOutcome, DeadReason, Status};
 use hub_core::port::{Consistency, DeadLetterOutcome};
 
 use super::fixtures::service;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use hub_core::backlog::BacklogSize;
 use hub_core::message::{NewMessage, Priority};
-use hub_core::port::BacklogSize;
 
 use super::fixtures::service;
 use super::{CaseResult, Harness, ensure_eq};

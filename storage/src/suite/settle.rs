@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::ServiceName;
-use hub_core::message::{AGING_INTERVAL, NewMessage, Priority, Status};
+use hub_core::message::{AGING_INTERVAL, AttemptOutcome, DeadReason, NewMessage, Priority, Status};
 
 use super::fixtures::{LEASE, foreign_claim};
 use super::{CaseResult, Failure, Harness, ensure, ensure_eq};
@@ -217,7 +217,7 @@ pub(super) async fn counts(harness: &Harness) -> CaseResult {
     ensure_eq!(found, (3, 0, 2, 1), "after the settlements");
     let all = harness.store.backlogs().await?;
     ensure_eq!(all.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["later", "target"], "targets");
-    ensure_eq!(harness.backlog("unknown").await?, hub_core::port::Backlog::default(), "an unknown target");
+    ensure_eq!(harness.backlog("unknown").await?, hub_core::backlog::Backlog::default(), "an unknown target");
     Ok(())
 }
 

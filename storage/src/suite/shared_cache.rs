@@ -8,13 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use hub_core::delivery::AttemptOutcome;
 use hub_core::id::NodeId;
 use hub_core::limit::{
     DemandResult, Gcra, LimitDecision as Limits, LimitKey, LimitOutcome, LimitRequest, PermitDemand, Rate,
     decide,
 };
-use hub_core::message::{Attempt, Message, Priority, Record, Status};
+use hub_core::message::{Attempt, AttemptOutcome, Message, Priority, Record, Status};
 use hub_core::port::{CacheError, SharedCache};
 use hub_core::time::Timestamp;
 

@@ -6,12 +6,13 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use hub_core::delivery::{AttemptOutcome, Claim, LEASE_GRACE_PERIOD, SettleOutcome, Settlement};
+use hub_core::backlog::BacklogLimits;
+use hub_core::delivery::{Claim, LEASE_GRACE_PERIOD, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
-use hub_core::message::{Attempt, NewMessage, Record, Status};
+use hub_core::message::{Attempt, AttemptOutcome, NewMessage, Record, Status};
 use hub_core::port::{
-    AcceptMode, AppliedMark, BacklogLimits, CancelOutcome, Clock, Consistency, ConsumerQueue, DeliveryQueue,
-    Entry, FreeSlots, Leadership, MessageReplicas, MessageStore, ProposeError, QueueSignal, Replicator,
+    AcceptMode, AppliedMark, CancelOutcome, Clock, Consistency, ConsumerQueue, DeliveryQueue, Entry,
+    FreeSlots, Leadership, MessageReplicas, MessageStore, ProposeError, QueueSignal, Replicator,
     StateMachine, StoreError, Submitted, Take,
 };
 use hub_core::time::Timestamp;

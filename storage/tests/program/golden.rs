@@ -7,17 +7,19 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use hub_core::audit::Record;
+use hub_core::backlog::{BacklogBound, BacklogLimits};
 use hub_core::codec::{Command as _, Decoded, Envelope, Reply as _};
 use hub_core::control::ArchiveRow;
-use hub_core::delivery::{Ack, AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, Claim, SettleOutcome, Settlement};
 use hub_core::fairness::{FlowKey, Plan, Share};
 use hub_core::id::{MessageId, NodeId, RequestId};
 use hub_core::message::{
-    Attempt, Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority, Status,
+    Attempt, AttemptOutcome, DeadReason, Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority,
+    Status,
 };
 use hub_core::port::{
-    AcceptRefusal, Accepted, AckOutcome, BacklogBound, BacklogLimits, CancelOutcome, DeadLetterOutcome,
-    Erasure, FreeSlots, SweepReport, Take,
+    AcceptRefusal, Accepted, AckOutcome, CancelOutcome, DeadLetterOutcome, Erasure, FreeSlots, SweepReport,
+    Take,
 };
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;

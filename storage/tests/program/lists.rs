@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use hub_core::delivery::{Claim, DeadReason, SettleOutcome, Settlement};
+use hub_core::backlog::BacklogLimits;
+use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
-use hub_core::message::{Cursor, Filter, NewMessage, Status};
-use hub_core::port::{AppliedMark, BacklogLimits, Clock, Entry, MessageStore, StateMachine, Submitted};
+use hub_core::message::{Cursor, DeadReason, Filter, NewMessage, Status};
+use hub_core::port::{AppliedMark, Clock, Entry, MessageStore, StateMachine, Submitted};
 use hub_core::time::Timestamp;
 use hub_storage::sqlite::command::{Insert, Item};
 use hub_storage::sqlite::{Command, DiskLimit, Feed, Options, SqliteMachine, Store, StoreOptions};

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, SettleOutcome};
+use hub_core::delivery::SettleOutcome;
 use hub_core::id::{MessageId, NodeId};
-use hub_core::message::{Fingerprint, Record, Summary};
+use hub_core::message::{AttemptOutcome, Fingerprint, Record, Summary};
 use hub_core::port::{AppliedMark, Clock, Entry, Stamper, StateMachine, Submitted};
 use hub_core::time::Timestamp;
 use hub_storage::sqlite::{CacheLimits, Command, Feed, Options, Reply, SqliteMachine};

@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
+use hub_core::backlog::BacklogLimits;
+use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId};
-use hub_core::message::{Attempt, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority, Status};
+use hub_core::message::{
+    Attempt, AttemptOutcome, DeadReason, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority, Status,
+};
 use hub_core::port::{
-    AcceptRefusal, AppliedMark, BacklogLimits, Clock, Consistency, Entry, FreeSlots, MessageStore,
-    StateMachine, Submitted,
+    AcceptRefusal, AppliedMark, Clock, Consistency, Entry, FreeSlots, MessageStore, StateMachine, Submitted,
 };
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;

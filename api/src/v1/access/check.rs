@@ -1,6 +1,6 @@
 //! Applies the access rules to calls that have no message of their own. For messages, admission does that.
 
-use hub_core::access::{AccessRules, Denial, ENLIST_TYPE, Scope, enforce};
+use hub_core::access::{AccessRules, Denial, ENLIST_TYPE, Scope};
 use hub_core::error::{FieldError, code};
 use hub_core::transaction::Participant;
 
@@ -19,7 +19,7 @@ pub(crate) async fn require_access(
         denial = find(&hub.read_control(true, hub.deadline()).await?.access);
     }
 
-    Ok(enforce(denial, &hub.stats)?)
+    Ok(hub.stats.enforce(denial)?)
 }
 
 /// Reports the participants that the caller may not enlist. A service may always enlist itself.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::access::{Denial, Scope, enforce};
+use hub_core::access::{Denial, Scope};
 use hub_core::control;
 use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
@@ -327,7 +327,7 @@ impl<'a> Admission<'a> {
             denial = cache.denial(message);
         }
 
-        enforce(denial, &self.hub.stats)
+        self.hub.stats.enforce(denial)
     }
 
     /// Asks the store whether the message is a repeat. Returns the message if so, and its rejection if not.

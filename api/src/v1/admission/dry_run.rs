@@ -4,9 +4,10 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use hub_core::backlog::BacklogSize;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Fingerprint, NewMessage};
-use hub_core::port::{AcceptRefusal, BacklogSize, Consistency, KeyUse, MessageStore, StoreError};
+use hub_core::port::{AcceptRefusal, Consistency, KeyUse, MessageStore, StoreError};
 use hub_core::transaction::{Status, TransactionId};
 
 use super::Admission;

@@ -4,9 +4,10 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
+use hub_core::backlog::BacklogBound;
 use hub_core::id::MessageId;
 use hub_core::message::NewMessage;
-use hub_core::port::{AcceptRefusal, BacklogBound, KeyUse, StoreError};
+use hub_core::port::{AcceptRefusal, KeyUse, StoreError};
 
 use super::repeat::match_repeats;
 use crate::held_counts::{HeldCounts, MAX_AGE};

@@ -1,9 +1,9 @@
 //! Converts breakers to their views.
 
+use hub_core::backlog::Backlog;
 use hub_core::breaker::{Mode, Phase, Probe, Record, State};
 use hub_core::control;
 use hub_core::id::ServiceName;
-use hub_core::port::Backlog;
 use hub_core::time::Timestamp;
 use hub_types::breaker::{
     BreakerBacklog, BreakerConfigView, BreakerDetail, BreakerView, EffectiveState, ModeView, ProbeView,

@@ -1,6 +1,6 @@
 //! Converts the status of the cluster to its views.
 
-use hub_core::control::Formats;
+use hub_core::formats::Formats;
 use hub_core::port::{CatchUp, ClusterStatus, GroupStatus, NodeStatus, Role, StoreStatus, Trouble};
 use hub_types::cluster::{
     CatchUpView, CheckStatus, CheckView, ClusterView, GroupView, GroupsView, NodeRole, NodeView,

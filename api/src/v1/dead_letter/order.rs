@@ -1,9 +1,10 @@
 //! Refuses a replay that would deliver a message after newer ones of its ordering key, until the caller
 //! chooses. The hub cannot: an old address must not win, but an old deposit must not be lost.
 
-use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
-use hub_core::job::{JobCursor, JobSpec, scan};
+use hub_core::formats::Formats;
+use hub_core::job::{JobCursor, JobSpec};
+use hub_core::job_scan::scan;
 use hub_core::message::{Record, Status};
 use hub_core::port::DeadLetterOutcome;
 use hub_types::enums::OutOfOrder;

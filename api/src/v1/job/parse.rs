@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use hub_core::delivery::DeadReason;
 use hub_core::error::FieldError;
 use hub_core::id::MessageId;
 use hub_core::job::{Action, JobSpec, MAX_IDS, MAX_PER_SECOND, Selector};
-use hub_core::message::Status;
+use hub_core::message::{DeadReason, Status};
 use hub_core::time::Timestamp;
 use hub_types::enums::{JobAction, OutOfOrder};
 use hub_types::job::{JobFilter, JobInput};

@@ -1,10 +1,10 @@
 //! Why a message is not delivered yet: one sentence, until when, and the command that helps.
 
 use hub_core::breaker;
-use hub_core::control::{KindMismatch, State};
-use hub_core::delivery::{Admission, DeadReason, TransportError, Unreadable, may_call};
+use hub_core::control::{Admission, KindMismatch, State, may_call};
+use hub_core::delivery::{TransportError, Unreadable};
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{Attempt, ClaimHolder, HoldKind, Record, Status};
+use hub_core::message::{Attempt, ClaimHolder, DeadReason, HoldKind, Record, Status};
 use hub_core::registry::{DeliveryMode, Pause, PauseCause};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;

@@ -1,9 +1,9 @@
 //! Completes a registration or a patch from the cluster's state, and checks what it would amount to.
 
 use axum::http::HeaderMap;
-use hub_core::control::{Registration, ResolvedUpdate, ServiceUpdate, SettingsChange, State};
+use hub_core::control::{ResolvedUpdate, ServiceUpdate, SettingsChange, State};
 use hub_core::error::{FieldError, code};
-use hub_core::registry::{KeyOrdering, Service, TargetUrl};
+use hub_core::registry::{KeyOrdering, Registration, Service, TargetUrl};
 use hub_types::service::SettingsPatch;
 
 use super::headers;

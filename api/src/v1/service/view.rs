@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hub_core::access::Principal;
+use hub_core::backlog::{Backlog, BacklogSize};
 use hub_core::control;
 use hub_core::id::ServiceName;
-use hub_core::port::{Backlog, BacklogSize};
 use hub_core::registry::{Instance, OwnedSettings, Service};
 use hub_core::time::Timestamp;
 use hub_types::enums::{HealthCheckKind, HealthView};

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::backfill::{BackfillPhase, BackfillRequest};
 use hub_core::control::State;
 use hub_core::id::ServiceName;
 use hub_core::job::MAX_PER_SECOND;
-use hub_core::port::SubscriptionId;
 use hub_core::time::Timestamp;
-use hub_core::topic::{BackfillPhase, BackfillRequest, Subscription};
+use hub_core::topic::{Subscription, SubscriptionId};
 use hub_types::topic::{BackfillPreview, BackfillView};
 
 use crate::hub::Hub;

@@ -8,10 +8,10 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use hub_core::access::Scope;
-use hub_core::control::{Command, Refusal, Registration, TopicCommand};
+use hub_core::control::{Command, Refusal, TopicCommand};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_core::registry::DeliveryMode;
+use hub_core::registry::{DeliveryMode, Registration};
 use hub_types::topic::{TopicInput, TopicView};
 
 use super::read::topic_view;

@@ -9,12 +9,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::control::{self, Reply, SubscriptionUpdate};
-use hub_core::port::SubscriptionId;
-use hub_core::topic::Subscription;
-use hub_types::topic::{SubscriptionInput, SubscriptionView};
+use hub_core::topic::{Subscription, SubscriptionId};
+use hub_types::topic::{SubscriptionInput, SubscriptionPatch, SubscriptionView};
 
 use super::read::subscription_view;
-use super::subscription_input::{self as input, FilterUpdate, SubscriptionPatch};
+use super::subscription_input::{self as input, FilterUpdate};
 use super::{backfill, propose, topic_name};
 use crate::extract::{Params, read_optional_body, reject_preconditions, service_name};
 use crate::hub::Hub;

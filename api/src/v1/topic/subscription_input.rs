@@ -1,13 +1,10 @@
 //! Reads the bodies that set or patch a subscription.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hub_core::error::FieldError;
 use hub_core::ownership::{Change, Fields as _, Owned, Owner, Update};
-use hub_core::registry::check_subscription;
-use hub_core::topic::{Subscription, SubscriptionField, SubscriptionValues};
-use utoipa::ToSchema;
+use hub_core::topic::{Subscription, SubscriptionField, SubscriptionValues, check_subscription};
 
 use crate::json::Reader;
 use crate::v1::owners::Author;
@@ -17,28 +14,6 @@ const MAX_ITEMS: usize = 100;
 
 /// One owner's change of a subscription.
 pub(super) type FilterUpdate = Update<SubscriptionValues, SubscriptionField>;
-
-/// Some fields of a subscription. `null` gives a field back.
-#[derive(ToSchema)]
-#[schema(example = json!({"metadata": {"region": ["eu"]}}))]
-#[expect(dead_code, reason = "it only describes the body")]
-pub(super) struct SubscriptionPatch {
-    /// Patterns of message types, in which `*` stands for any characters; all types if empty.
-    #[schema(max_items = 100)]
-    message_types: Option<Vec<String>>,
-    /// The values that each named entry of the metadata may have. The filters of other names stay.
-    metadata: Option<BTreeMap<String, Option<Vec<String>>>>,
-    /// `true`: the subscription lasts even if the other owners end theirs. It is implied for a new one.
-    subscribed: Option<bool>,
-    /// Starts a backfill with the filters that apply. Needs the scope `topics:manage`.
-    #[schema(format = DateTime)]
-    since: Option<String>,
-    /// With `since`: the maximum rate of the backfill; default 1,000.
-    #[schema(minimum = 1, maximum = 10_000)]
-    rate_per_second: Option<u32>,
-    /// Change nothing, and show the subscription as it would be. With `since`, count the publications, too.
-    dry_run: Option<bool>,
-}
 
 /// Reads filters that replace all others of their author. An empty one is left to the other owners.
 pub(super) fn read_whole(reader: &mut Reader<'_, '_, '_>, author: Author) -> FilterUpdate {

@@ -1,5 +1,6 @@
 //! Parses request bodies about transactions. Collects every mistake.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use hub_core::access::Scope;
@@ -8,17 +9,14 @@ use hub_core::error::{FieldError, code};
 use hub_core::id::{BranchId, NameError, ServiceName};
 use hub_core::json::{RootKind, scan};
 use hub_core::message::NewMessage;
-use hub_core::registry::is_path;
+use hub_core::text::is_path;
 use hub_core::transaction::{
     MAX_BRANCHES, MAX_CALL_TIMEOUT_MS, MAX_MESSAGES, MAX_METADATA_BYTES, MAX_PARTICIPANT_METADATA_BYTES,
     MAX_TIMEOUT_S, MIN_CALL_TIMEOUT_MS, Participant,
 };
+use hub_types::transaction::{ParticipantInput, RenewInput};
 use serde_json::value::RawValue;
 
-use super::input::{
-    AttachInput, EnlistInput, IndexedParticipants, ParticipantInput, ParticipantOrNameInput, RenewInput,
-    TransactionInput,
-};
 use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::json::{self, Path, Reader};
@@ -29,14 +27,37 @@ use crate::v1::admission::Admission;
 /// Deepest nesting of metadata.
 const MAX_DEPTH: usize = 32;
 
+/// Participants, each with its index in the body. Those with a mistake are left out.
+type IndexedParticipants = Vec<(usize, Participant)>;
+
+/// What is valid of a [`TransactionInput`](hub_types::transaction::TransactionInput). Its messages stay JSON
+/// text until they are admitted.
+pub(super) struct BeginRequest<'a> {
+    pub(super) participants: IndexedParticipants,
+    pub(super) messages: Vec<&'a str>,
+    pub(super) timeout_seconds: Option<u32>,
+    pub(super) metadata: Option<Box<RawValue>>,
+}
+
 fn participants(reader: &mut Reader<'_, '_, '_>) -> IndexedParticipants {
     let mut index = 0;
     let participants = reader.array("participants", MAX_BRANCHES, |value, path, errors| {
         index += 1;
         let read = if value.get().starts_with('"') { participant_by_name } else { participant };
-        Some((index - 1, Participant::from(read(value, path, errors)?)))
+        Some((index - 1, into_participant(read(value, path, errors)?)))
     });
     participants.unwrap_or_default()
+}
+
+fn into_participant(input: ParticipantInput) -> Participant {
+    Participant {
+        id: input.branch(),
+        service: input.service,
+        path: input.path.map(Arc::from),
+        timeout_ms: input.timeout_ms,
+        read_only: input.read_only == Some(true),
+        metadata: input.metadata.map(|json| json.get().into()),
+    }
 }
 
 fn messages<'a>(reader: &mut Reader<'a, '_, '_>) -> Vec<&'a str> {
@@ -72,8 +93,8 @@ fn timeout(reader: &mut Reader<'_, '_, '_>) -> Option<u32> {
     reader.number("timeout_seconds", 1, MAX_TIMEOUT_S)
 }
 
-pub(super) fn transaction<'a>(reader: &mut Reader<'a, '_, '_>) -> TransactionInput<'a> {
-    TransactionInput {
+pub(super) fn transaction<'a>(reader: &mut Reader<'a, '_, '_>) -> BeginRequest<'a> {
+    BeginRequest {
         participants: participants(reader),
         messages: messages(reader),
         timeout_seconds: timeout(reader),
@@ -81,20 +102,20 @@ pub(super) fn transaction<'a>(reader: &mut Reader<'a, '_, '_>) -> TransactionInp
     }
 }
 
-pub(super) fn enlist(reader: &mut Reader<'_, '_, '_>) -> EnlistInput {
+pub(super) fn enlist(reader: &mut Reader<'_, '_, '_>) -> IndexedParticipants {
     let participants = participants(reader);
     if participants.is_empty() && reader.has_no_errors() {
         reader.invalid("participants", "must name at least one");
     }
-    EnlistInput { participants }
+    participants
 }
 
-pub(super) fn attach<'a>(reader: &mut Reader<'a, '_, '_>) -> AttachInput<'a> {
+pub(super) fn attach<'a>(reader: &mut Reader<'a, '_, '_>) -> Vec<&'a str> {
     let messages = messages(reader);
     if messages.is_empty() && reader.has_no_errors() {
         reader.invalid("messages", "must hold at least one");
     }
-    AttachInput { messages }
+    messages
 }
 
 pub(super) fn renew(reader: &mut Reader<'_, '_, '_>) -> RenewInput {
@@ -115,20 +136,16 @@ fn participant_by_name(
     value: &RawValue,
     path: &Path<'_>,
     errors: &mut Vec<FieldError>,
-) -> Option<ParticipantOrNameInput> {
+) -> Option<ParticipantInput> {
     let service = serde_json::from_str::<String>(value.get())
         .map_err(|_| "must be the name of a service".to_owned())
         .and_then(|name| name.parse::<ServiceName>().map_err(|error| error.to_string()))
         .map_err(|detail| FieldError::invalid(path.pointer(), detail).add_to(errors))
         .ok()?;
-    Some(ParticipantOrNameInput::Name(service))
+    Some(ParticipantInput::new(service))
 }
 
-fn participant(
-    value: &RawValue,
-    path: &Path<'_>,
-    errors: &mut Vec<FieldError>,
-) -> Option<ParticipantOrNameInput> {
+fn participant(value: &RawValue, path: &Path<'_>, errors: &mut Vec<FieldError>) -> Option<ParticipantInput> {
     let mut reader = Reader::new(json::shape_of(value), path, errors);
     let request = |error: NameError| error.to_string();
     let service = reader.required_text("service").map(|text| text.parse::<ServiceName>().map_err(request));
@@ -144,8 +161,7 @@ fn participant(
     let id = id.transpose().map_err(|error| reader.invalid("id", error)).ok();
     reader.finish();
 
-    let input = ParticipantInput { id: id?, service: service?, path: at, timeout_ms, read_only, metadata };
-    Some(ParticipantOrNameInput::Participant(input))
+    Some(ParticipantInput { id: id?, service: service?, path: at, timeout_ms, read_only, metadata })
 }
 
 /// Reports every participant that cannot be called. If this node does not know a participant, it reads the

@@ -1,6 +1,6 @@
 //! `cluster upgrade`: which versions the nodes run, and may run.
 
-use hub_core::control::Formats;
+use hub_core::formats::Formats;
 use hub_types::cluster::{ClusterView, NodeView, RestrictedSubscription, UpgradeView};
 use message_hub_client::{Call, Client};
 use serde_json::json;

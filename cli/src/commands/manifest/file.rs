@@ -6,8 +6,9 @@ use std::fmt;
 
 use hub_core::access::AccessRule;
 use hub_core::id::{ScheduleName, ServiceName};
-use hub_core::registry::{TargetUrl, check_subscription, is_short_text};
-use hub_core::topic::Subscription;
+use hub_core::registry::TargetUrl;
+use hub_core::text::is_short_text;
+use hub_core::topic::{Subscription, check_subscription};
 use serde::de::{Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;

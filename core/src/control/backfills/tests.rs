@@ -3,9 +3,9 @@
 use super::*;
 use crate::access::AccessRule;
 use crate::control::test_log::{apply_checked, upgraded};
-use crate::control::{AccessCommand, Command, JobCommand, Machine, Registration, Reply, TopicCommand, jobs};
+use crate::control::{AccessCommand, Command, JobCommand, Machine, Reply, TopicCommand, jobs};
 use crate::job::MAX_RUNNING;
-use crate::registry::DeliveryMode;
+use crate::registry::{DeliveryMode, Registration};
 
 fn name(text: &str) -> ServiceName {
     text.parse().unwrap()

@@ -3,7 +3,8 @@
 use super::*;
 use crate::breaker::{BreakerOverride, Config};
 use crate::control::test_log::apply_checked;
-use crate::control::{BreakerChange, BreakerCommand, Command, Machine, Registration, Reply};
+use crate::control::{BreakerChange, BreakerCommand, Command, Machine, Reply};
+use crate::registry::Registration;
 
 const REFUSED: Reply = Reply::Refused(Refusal::OperatorDecision);
 const RESUME: ServiceChange = ServiceChange::SetPaused { paused: false };

@@ -3,10 +3,9 @@
 use super::*;
 use crate::breaker::{BreakerOverride, Mode};
 use crate::control::test_log::apply_checked;
-use crate::control::{
-    BreakerChange, BreakerCommand, Command, KindMismatch, Machine, Registration, Reply, ServiceChange,
-};
+use crate::control::{BreakerChange, BreakerCommand, Command, KindMismatch, Machine, Reply, ServiceChange};
 use crate::registry::DeliveryMode::{self, Pull, Push, Topic};
+use crate::registry::Registration;
 
 struct Cluster(Machine);
 

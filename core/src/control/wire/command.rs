@@ -8,7 +8,6 @@ use super::access::AccessCommandV1;
 use super::database::DatabaseCommandV1;
 use super::frozen::frozen;
 use super::owners::{RuleUpdateV1, ScheduleUpdateV1, SubscriptionUpdateV1};
-use super::saga;
 use super::schedule::{self, ScheduleCommandV1};
 use super::shared::HealthV1;
 use super::{
@@ -17,10 +16,11 @@ use super::{
     KIND_OWN_DEREGISTER, KIND_PRUNE, KIND_RAISE_FROM_V0_1, KIND_REGISTER, KIND_REMOVE, KIND_REMOVE_EXPIRED,
     KIND_RESUME, KIND_ROTATE_SECRET, KIND_SAGA, KIND_SCHEDULE, KIND_SET_DRAINING, KIND_SET_HEALTH,
     KIND_SET_MAINTENANCE, KIND_SET_PAUSED, KIND_UPDATE_RULE, KIND_UPDATE_SCHEDULE, KIND_UPDATE_SUBSCRIPTION,
+    breaker_command, job, registration, saga, service_update, topic, transaction_command,
 };
-use super::{breaker_command, job, registration, service_update, topic, transaction_command};
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
-use crate::control::{Command, DatabaseCommand, ExpiredInstance, Formats, Gone, HealthChange, ServiceChange};
+use crate::control::{Command, DatabaseCommand, ExpiredInstance, Gone, HealthChange, ServiceChange};
+use crate::formats::Formats;
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
 use crate::port::RetryScope;
 use crate::time::Timestamp;

@@ -3,7 +3,7 @@
 //! It is written for a service whose settings have owners. Only a command of [`Formats::V0_6`] gives it
 //! those, so all replicas switch at the same entry.
 //!
-//! [`Formats::V0_6`]: crate::control::Formats::V0_6
+//! [`Formats::V0_6`]: crate::formats::Formats::V0_6
 
 use std::sync::Arc;
 
@@ -12,8 +12,9 @@ use prost::{Enumeration, Message};
 use super::settings::OwnedSettingsV1;
 use super::tagged::{malformed, narrow, parse};
 use crate::codec::CodecError;
-use crate::control::Registration;
-use crate::registry::{DeliveryMode, Health, Instance, OwnedSettings, Pause, PauseCause, Secret, Service};
+use crate::registry::{
+    DeliveryMode, Health, Instance, OwnedSettings, Pause, PauseCause, Registration, Secret, Service,
+};
 use crate::time::Timestamp;
 
 /// Times are milliseconds since 1970.

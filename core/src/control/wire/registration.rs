@@ -11,9 +11,8 @@ use super::shared::{
     ServiceOptionsV1,
 };
 use crate::codec::{CodecError, Envelope, decode_body};
-use crate::control::Registration;
 use crate::id::{InstanceId, ServiceName};
-use crate::registry::{BodyFormat, DeliveryMode, KeyOrdering};
+use crate::registry::{BodyFormat, DeliveryMode, KeyOrdering, Registration};
 
 #[derive(Serialize, Deserialize)]
 struct RegisterV1 {

@@ -27,14 +27,14 @@ use super::{
     KIND_SNAPSHOT_REPLACED_TOPICS, KIND_SNAPSHOT_REPLICA_HASH, KIND_SNAPSHOT_REQUESTS,
     KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_RESTORED_AT, KIND_SNAPSHOT_RESTORED_SAGAS,
     KIND_SNAPSHOT_REVOCATION, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE,
-    KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION, owners, saga, service, tagged, topic,
 };
-use super::{owners, saga, service, tagged, topic};
 use crate::access::Revocation;
 use crate::breaker::{Config, Record};
 use crate::codec::{CodecError, Envelope, FLAG_IGNORABLE, decode_body};
 use crate::control::requests::{CachedReply, RequestEntry, RequestTable};
-use crate::control::{DatabaseState, Formats, Machine, Member, OperatorDecisions, RestoreHold, State};
+use crate::control::{DatabaseState, Machine, Member, OperatorDecisions, RestoreHold, State};
+use crate::formats::Formats;
 use crate::id::{InstanceId, MessageId, NodeId, RequestId, SagaId, ScheduleName, ServiceName};
 use crate::job::JobId;
 use crate::schedule::{Firing, Schedule};

@@ -10,12 +10,13 @@ use super::{
     KIND_END_BACKFILL_PHASE, KIND_SNAPSHOT_BACKFILL, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SUBSCRIBE,
     KIND_SUBSCRIBE_SINCE, KIND_TOPIC_DELETE, KIND_UNSUBSCRIBE,
 };
+use crate::backfill::{Backfill, BackfillPhase, BackfillRequest};
 use crate::codec::{CodecError, Envelope, Kind, decode_body};
 use crate::control::{State, TopicCommand};
 use crate::id::ServiceName;
 use crate::job::JobId;
 use crate::time::Timestamp;
-use crate::topic::{Backfill, BackfillPhase, BackfillRequest, Subscription};
+use crate::topic::Subscription;
 
 #[derive(Serialize, Deserialize)]
 struct SubscriptionV1 {

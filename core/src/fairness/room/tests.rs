@@ -5,10 +5,10 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::*;
+use crate::backlog::BacklogBound;
 use crate::fairness::SampledMessage;
 use crate::id::MessageId;
 use crate::message::{Extras, Template};
-use crate::port::BacklogBound;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -1,13 +1,14 @@
 //! Waits, signals, and an abort at the pivot.
 
 use super::*;
-use crate::control::Formats;
+use crate::digest::hash_parts;
+use crate::formats::Formats;
 use crate::message::Fingerprint;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
 fn signal(step: usize, content: SignalContent) -> Signal {
-    let fingerprint = Fingerprint(message::hash_parts(&[format!("{content:?}")]));
+    let fingerprint = Fingerprint(hash_parts(&[format!("{content:?}")]));
     Signal { step, content, fingerprint, by: "ada".into(), received_at: START }
 }
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use hub_core::delivery::{AttemptResult, DeadReason, Outcome, RetryPolicy, TargetResponse};
+use hub_core::delivery::{AttemptResult, Outcome, RetryPolicy, TargetResponse};
 use hub_core::id::NodeId;
-use hub_core::message::{Attempt, Message, Record, Status};
+use hub_core::message::{Attempt, DeadReason, Message, Record, Status};
 use hub_core::saga::Observation;
 use hub_core::time::Timestamp;
 use serde_json::json;

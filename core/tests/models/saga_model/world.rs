@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::control::Formats;
-use hub_core::delivery::DeadReason;
+use hub_core::formats::Formats;
 use hub_core::id::{MessageId, SagaId};
-use hub_core::message::{Fingerprint, Status, Template};
+use hub_core::message::{DeadReason, Fingerprint, Status, Template};
 use hub_core::origin::SagaPhase;
 use hub_core::saga::{
     Cause, Definition, Instruction, Observation, Outcome, Resolution, Saga, Signal, SignalContent, Step,

@@ -1,7 +1,8 @@
 //! Access rules and revocations: since version 0.4.
 
 use hub_core::access::{Revocation, RevocationKey};
-use hub_core::control::{AccessCommand, Command, Formats};
+use hub_core::control::{AccessCommand, Command};
+use hub_core::formats::Formats;
 use serde_json::json;
 
 use super::{at, check_snapshot};

@@ -1,6 +1,7 @@
 //! Markers and data loss since version 0.4, and what a cluster records at its founding.
 
-use hub_core::control::{Command, DatabaseCommand, Formats, Marker};
+use hub_core::control::{Command, DatabaseCommand, Marker};
+use hub_core::formats::Formats;
 use hub_core::id::MessageId;
 use hub_core::transaction::TransactionId;
 use uuid::Uuid;

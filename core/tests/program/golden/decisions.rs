@@ -1,9 +1,8 @@
 //! What services ask for themselves, and the operators' decisions that outlast it: since version 0.3.
 
 use hub_core::breaker::{BreakerOverride, Mode};
-use hub_core::control::{
-    BreakerChange, BreakerCommand, Command, Formats, Machine, Refusal, Reply, ServiceChange,
-};
+use hub_core::control::{BreakerChange, BreakerCommand, Command, Machine, Refusal, Reply, ServiceChange};
+use hub_core::formats::Formats;
 use hub_core::id::NodeId;
 use hub_core::port::{Entry, MemoryMachine as _};
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use hub_core::control::{Command, Formats, JobCommand, Machine, Refusal, Reply};
+use hub_core::control::{Command, JobCommand, Machine, Refusal, Reply};
+use hub_core::formats::Formats;
 use hub_core::id::MessageId;
 use hub_core::job::{
     Action, DeferredTargets, Job, JobCounts, JobCursor, JobId, JobItem, JobList, JobProgress, JobSpec,

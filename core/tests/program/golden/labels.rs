@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use hub_core::control::{Command, Formats, Machine, Refusal, Registration, Reply, TopicCommand};
+use hub_core::control::{Command, Machine, Refusal, Reply, TopicCommand};
+use hub_core::formats::Formats;
 use hub_core::id::ServiceName;
 use hub_core::port::{Entry, MemoryMachine as _};
-use hub_core::registry::{BodyFormat, DeliveryMode};
+use hub_core::registry::{BodyFormat, DeliveryMode, Registration};
 use hub_core::topic::Subscription;
 
 use super::{at, golden, name, secret, submitted};

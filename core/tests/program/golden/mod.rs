@@ -28,16 +28,16 @@ use hub_core::breaker::{
 };
 use hub_core::codec::{Command as _, Decoded, Envelope, Reply as _};
 use hub_core::control::{
-    BreakerChange, BreakerCommand, Command, ExpiredInstance, Formats, HealthChange, Machine, Member, Refusal,
-    Registration, Reply, State,
+    BreakerChange, BreakerCommand, Command, ExpiredInstance, HealthChange, Machine, Member, Refusal, Reply,
+    State,
 };
 use hub_core::delivery::RetryPolicy;
+use hub_core::formats::Formats;
 use hub_core::id::{InstanceId, NodeId, RequestId, ServiceName};
-use hub_core::port::RetryScope;
-use hub_core::port::{Entry, MemoryMachine as _, Submitted};
+use hub_core::port::{Entry, MemoryMachine as _, RetryScope, Submitted};
 use hub_core::registry::{
-    BodyFormat, CheckKind, DeliverySettings, Health, HealthCheck, Instance, KeyFormat, KeyOrdering, Secret,
-    Service,
+    BodyFormat, CheckKind, DeliverySettings, Health, HealthCheck, Instance, KeyFormat, KeyOrdering,
+    Registration, Secret, Service,
 };
 use hub_core::time::Timestamp;
 use uuid::Uuid;
@@ -672,7 +672,7 @@ fn a_cut_snapshot_is_an_error() {
 fn check_snapshot(name: &str, commands: impl IntoIterator<Item = Command>) -> Machine {
     let mut machine = Machine::default();
     for (index, command) in
-        (1..).zip([Command::FinishUpgrade(hub_core::control::Formats::V0_3)].into_iter().chain(commands))
+        (1..).zip([Command::FinishUpgrade(hub_core::formats::Formats::V0_3)].into_iter().chain(commands))
     {
         machine.apply(&Entry {
             index,

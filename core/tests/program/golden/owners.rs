@@ -1,17 +1,19 @@
 //! The owners of weights, subscriptions, schedules and access rules: since version 0.7.
 
 use hub_core::access::{AccessMode, AllowedSender, RuleField, RuleValues};
+use hub_core::backfill::BackfillRequest;
 use hub_core::control::{
-    Command, Formats, Machine, Refusal, Registration, Reply, RuleUpdate, ScheduleUpdate, ServiceUpdate,
-    SubscriptionUpdate, WeightChange,
+    Command, Machine, Refusal, Reply, RuleUpdate, ScheduleUpdate, ServiceUpdate, SubscriptionUpdate,
+    WeightChange,
 };
+use hub_core::formats::Formats;
 use hub_core::id::ServiceName;
 use hub_core::message::Template;
 use hub_core::ownership::{Change, Conflict, Owner, Resource, Update};
 use hub_core::port::{Entry, MemoryMachine as _};
-use hub_core::registry::DeliveryMode;
+use hub_core::registry::{DeliveryMode, Registration};
 use hub_core::schedule::{CatchUp, Overlap, ScheduleField, ScheduleValues, ScheduledMessage, Timing};
-use hub_core::topic::{BackfillRequest, SubscriptionField, SubscriptionValues};
+use hub_core::topic::{SubscriptionField, SubscriptionValues};
 
 use super::{at, golden, instance_id, name, secret, submitted};
 

@@ -111,7 +111,7 @@ fn archived_sagas_are_read_and_found_by_their_keys() {
 
 #[test]
 fn snapshots_with_restored_sagas_are_read() {
-    let upgrade = Command::FinishUpgrade(hub_core::control::Formats::V0_4);
+    let upgrade = Command::FinishUpgrade(hub_core::formats::Formats::V0_4);
     let commands = commands().into_iter().map(|(_, command)| command);
 
     let machine = check_snapshot("snapshot_restored_sagas", [upgrade].into_iter().chain(commands));
@@ -130,7 +130,7 @@ fn an_erased_saga_is_read_from_the_archive() {
 
 #[test]
 fn snapshots_with_sagas_that_announce_their_end_are_read() {
-    let upgrade = Command::FinishUpgrade(hub_core::control::Formats::V0_5);
+    let upgrade = Command::FinishUpgrade(hub_core::formats::Formats::V0_5);
 
     let machine = check_snapshot("snapshot_saga_with_end", [upgrade, start_with_end().1]);
 

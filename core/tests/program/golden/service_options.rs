@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use hub_core::codec::Command as _;
-use hub_core::control::{Command, Formats, Gone, Machine, Registration, Reply, ServiceChange};
+use hub_core::control::{Command, Gone, Machine, Reply, ServiceChange};
 use hub_core::delivery::RetryPolicy;
+use hub_core::formats::Formats;
 use hub_core::id::{MessageId, NodeId};
 use hub_core::port::{Entry, MemoryMachine as _};
-use hub_core::registry::{DeliverySettings, HealthCheck, KeyFormat, Pause, PauseCause, Service};
+use hub_core::registry::{
+    DeliverySettings, HealthCheck, KeyFormat, Pause, PauseCause, Registration, Service,
+};
 use uuid::Uuid;
 
 use super::{

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use hub_core::control::{
-    Command, Formats, HealthChange, Machine, Reply, ServiceUpdate, SettingsChange, WeightChange,
-};
+use hub_core::control::{Command, HealthChange, Machine, Reply, ServiceUpdate, SettingsChange, WeightChange};
+use hub_core::formats::Formats;
 use hub_core::port::{Entry, MemoryMachine as _};
 use hub_core::registry::Health;
 use hub_types::enums::SettingOwner;

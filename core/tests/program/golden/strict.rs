@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use hub_core::control::{Command, Formats, Machine, Registration, Reply};
+use hub_core::control::{Command, Machine, Reply};
+use hub_core::formats::Formats;
 use hub_core::port::{Entry, MemoryMachine as _};
-use hub_core::registry::{DeliveryMode, KeyOrdering};
+use hub_core::registry::{DeliveryMode, KeyOrdering, Registration};
 
 use super::{at, golden, name, secret, submitted};
 

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use hub_core::control::{Command, Formats, Machine, Refusal, Registration, Reply, TopicCommand};
+use hub_core::backfill::{BackfillPhase, BackfillRequest};
+use hub_core::control::{Command, Machine, Refusal, Reply, TopicCommand};
+use hub_core::formats::Formats;
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::job::JobId;
 use hub_core::port::{Entry, MemoryMachine as _};
-use hub_core::registry::DeliveryMode;
-use hub_core::topic::{BackfillPhase, BackfillRequest, Subscription};
+use hub_core::registry::{DeliveryMode, Registration};
+use hub_core::topic::Subscription;
 
 use super::{at, golden, name, secret, snapshot_bytes, submitted};
 

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use hub_core::control::{
-    Command, DriverStep, Formats, Machine, Refusal, Registration, Reply, TransactionCommand,
-};
+use hub_core::control::{Command, DriverStep, Machine, Refusal, Reply, TransactionCommand};
+use hub_core::formats::Formats;
 use hub_core::id::{BranchId, MessageId, NodeId};
 use hub_core::port::{Entry, MemoryMachine as _};
-use hub_core::registry::{DeliverySettings, Service};
+use hub_core::registry::{DeliverySettings, Registration, Service};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{
     Begin, Branch, BranchEnd, Decision, Outcome, Participant, Pause, Phase, Reason, Refused, RequestedPhase,

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::control::{ArchiveRow, Command, Formats, Reply, SagaCommand, saga_from_bytes};
+use hub_core::control::{ArchiveRow, Command, Reply, SagaCommand, saga_from_bytes};
+use hub_core::formats::Formats;
 use hub_core::message::Fingerprint;
 use hub_core::saga::{
     Cause, Limits, Outcome, Progress, Refused, Report, Resolution, Saga, Signal, SignalContent, Status, Step,

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use hub_core::control::{Command, HealthChange, Machine, Refusal, Registration, Reply, State};
+use hub_core::control::{Command, HealthChange, Machine, Refusal, Reply, State};
 use hub_core::id::{InstanceId, NodeId, RequestId, ServiceName};
 use hub_core::port::{Entry, MemoryMachine, Submitted};
-use hub_core::registry::{CheckKind, Health, HealthCheck, Service};
+use hub_core::registry::{CheckKind, Health, HealthCheck, Registration, Service};
 use hub_core::time::Timestamp;
 use proptest::prelude::*;
 use uuid::Uuid;

@@ -4,10 +4,9 @@
 use std::time::Duration;
 
 use hub_core::delivery::{
-    AttemptOutcome, AttemptResult, CertificateFault, DeadReason, Evidence, Outcome, RetryPolicy,
-    TargetResponse, TransportError,
+    AttemptResult, CertificateFault, Evidence, Outcome, RetryPolicy, TargetResponse, TransportError,
 };
-use hub_core::message::{Status, Transition};
+use hub_core::message::{AttemptOutcome, DeadReason, Status, Transition};
 use hub_core::time::Timestamp;
 use proptest::prelude::*;
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use hub_core::control::{Command, Formats, JobCommand, Machine, Reply};
+use hub_core::control::{Command, JobCommand, Machine, Reply};
+use hub_core::formats::Formats;
 use hub_core::id::{MessageId, RequestId};
 use hub_core::job::{Action, Job, JobCounts, JobId, JobItem, JobProgress, JobSpec, Selector, Status};
 use hub_core::port::{Entry, MemoryMachine as _, Submitted};

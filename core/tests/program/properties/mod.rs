@@ -15,10 +15,10 @@ mod outlier;
 mod retry_budget;
 mod transaction;
 
-use hub_core::control::{Machine, RecordChange, Registration, State};
+use hub_core::control::{Machine, RecordChange, State};
 use hub_core::delivery::RetryPolicy;
 use hub_core::id::ServiceName;
-use hub_core::registry::{DeliverySettings, HealthCheck, Instance, Service};
+use hub_core::registry::{DeliverySettings, HealthCheck, Instance, Registration, Service};
 use hub_core::time::Timestamp;
 
 /// Panics unless the records of a state add up to it, in whatever order they are read.

@@ -13,18 +13,17 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::control::{Command, Reply};
 use hub_core::delivery::{
-    Ack, AttemptOutcome, ConsumerLease, DeadReason, Nack, RetryPolicy, SettleOutcome, Settlement,
-    retry_before_expiry,
+    Ack, ConsumerLease, Nack, RetryPolicy, SettleOutcome, Settlement, retry_before_expiry,
 };
 use hub_core::id::{RequestId, ServiceName};
-use hub_core::message::Summary;
+use hub_core::message::{AttemptOutcome, DeadReason, Flow, Summary};
 use hub_core::port::{
     AckOutcome, Claimed, Clock, ConsumerQueue, Consumers, IdSource, Receive, Replicator, RetryScope,
     StoreError, Submitted, Take,
 };
 use hub_core::registry::{DeliveryMode, Service};
 use hub_core::reloadable::Reloadable;
-use hub_core::stats::{Flow, Recorder};
+use hub_core::stats::Recorder;
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};

@@ -4,10 +4,11 @@ use std::future::{pending, ready};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use hub_core::backlog::BacklogLimits;
 use hub_core::control::{RestoreHold, State};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::Status;
-use hub_core::port::{AcceptMode, BacklogLimits, Consistency, MessageStore, ProposeError, StoreListener};
+use hub_core::port::{AcceptMode, Consistency, MessageStore, ProposeError, StoreListener};
 use hub_core::registry::HealthCheck;
 use hub_core::stats::{Query, Range, Recorder};
 use hub_storage::sqlite::Command;

@@ -1,6 +1,7 @@
 //! Decides whether a cluster may write the copy that it finds in the database.
 
-use hub_core::control::{Formats, State};
+use hub_core::control::State;
+use hub_core::formats::Formats;
 use hub_core::port::{CopyHeader, MIN_COPY_SILENCE};
 use uuid::Uuid;
 

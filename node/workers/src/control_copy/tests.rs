@@ -3,7 +3,8 @@
 use std::collections::{HashMap, HashSet};
 
 use futures::FutureExt;
-use hub_core::control::{Command, Formats, Machine, State};
+use hub_core::control::{Command, Machine, State};
+use hub_core::formats::Formats;
 use hub_core::id::NodeId;
 use hub_core::port::{ControlCopyStore, CopyHeader, CopyUpdate, CopyVersion, EncryptedRecord, StoreError};
 use hub_core::registry::HealthCheck;

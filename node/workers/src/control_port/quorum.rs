@@ -103,7 +103,7 @@ fn check_groups(
 
 #[cfg(test)]
 mod tests {
-    use hub_core::control::Formats;
+    use hub_core::formats::Formats;
     use hub_core::port::{GroupStatus, Role, Trouble};
 
     use super::*;

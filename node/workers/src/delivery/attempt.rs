@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use hub_core::breaker::{self, CallSubject};
 use hub_core::concurrency::LoadSignal;
+use hub_core::control::Admission;
 use hub_core::delivery::{
-    Admission, AttemptOutcome, AttemptResult, Claim, DeadReason, Deferral, Evidence, Outcome, RetryState,
-    SettleOutcome, Settlement, Snooze, TargetResponse, TransportError, Unreadable, retry_before_expiry,
+    AttemptResult, Claim, Deferral, Evidence, Outcome, RetryState, SettleOutcome, Settlement, Snooze,
+    TargetResponse, TransportError, Unreadable, retry_before_expiry,
 };
 use hub_core::fairness::{TenantCall, TenantOutcome};
 use hub_core::id::{InstanceId, NodeId, ServiceName};
-use hub_core::message::{Attempt, reply_text};
+use hub_core::message::{Attempt, AttemptOutcome, DeadReason, reply_text};
 use hub_core::outlier::{Cooldown, CooldownCause, InstanceLoad};
 use hub_core::port::{Claimed, IdSource, Span, SpanKind, Tracer};
 use hub_core::registry::{Instance, Service};

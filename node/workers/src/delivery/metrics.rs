@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use hub_core::delivery::AttemptOutcome;
 use hub_core::id::ServiceName;
+use hub_core::message::AttemptOutcome;
 use hub_core::stats::{Concurrency, PausedTenants};
 use parking_lot::Mutex;
 use prometheus::{

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use hub_core::breaker::{CallPermit, Gate};
-use hub_core::control::Formats;
-use hub_core::delivery::{Admission, Settlement, may_call};
+use hub_core::control::{Admission, may_call};
+use hub_core::delivery::Settlement;
 use hub_core::fairness::{FlowCounts, FlowRules};
+use hub_core::formats::Formats;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::message::Message;
 use hub_core::port::{Check, Claimed, Clock, DeliverySlots};

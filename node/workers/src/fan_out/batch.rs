@@ -4,11 +4,11 @@
 use std::time::{Duration, Instant};
 
 use hub_core::control::State;
-use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::ServiceName;
-use hub_core::message::{NewMessage, Status};
+use hub_core::message::{AttemptOutcome, DeadReason, NewMessage, Status};
 use hub_core::port::{AcceptMode, Claimed, StoreError, Take};
-use hub_core::topic::{Publication, misdirection};
+use hub_core::publication::{Publication, misdirection};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::Ports;

@@ -1,13 +1,14 @@
-//! Keeps a new copy from passing one that a [backfill](hub_core::topic::Backfill) has held.
+//! Keeps a new copy from passing one that a [backfill](hub_core::backfill::Backfill) has held.
 //!
 //! The publications of a key are leased one at a time. So the fan-out keeps their order if it releases what
 //! is held at two points: before it stores copies while a backfill closes, and after it has held copies that
 //! the leader's last release may have missed.
 
+use hub_core::backfill::BackfillPhase;
 use hub_core::control::State;
 use hub_core::id::ServiceName;
-use hub_core::port::{Claimed, HeldCopy, StoreError, SubscriptionId};
-use hub_core::topic::BackfillPhase;
+use hub_core::port::{Claimed, HeldCopy, StoreError};
+use hub_core::topic::SubscriptionId;
 
 use super::batch::BatchRunner;
 

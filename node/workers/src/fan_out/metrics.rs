@@ -1,7 +1,7 @@
 //! Metrics of the fan-out.
 
-use hub_core::delivery::DeadReason;
 use hub_core::id::ServiceName;
+use hub_core::message::DeadReason;
 use prometheus::{IntCounterVec, Registry, register_int_counter_vec_with_registry};
 
 use crate::labels::Labels;

@@ -1,15 +1,18 @@
 //! The fan-out, over the embedded store.
 
 use hub_core::access::AccessRule;
-use hub_core::control::{Formats, State};
+use hub_core::backfill::{Backfill, BackfillPhase};
+use hub_core::backlog::BacklogLimits;
+use hub_core::control::State;
+use hub_core::formats::Formats;
 use hub_core::id::{MessageId, SagaId};
 use hub_core::job::JobId;
 use hub_core::message::{Extras, Filter, NewMessage, Priority, Record, SagaExtras, Status};
 use hub_core::origin::{SagaOrigin, SagaPhase};
-use hub_core::port::{BacklogLimits, CancelOutcome, Leadership, ProposeError, ReadError, Submitted};
+use hub_core::port::{CancelOutcome, Leadership, ProposeError, ReadError, Submitted};
 use hub_core::registry::{DeliveryMode, KeyOrdering, Service};
 use hub_core::stats::Recorder;
-use hub_core::topic::{Backfill, BackfillPhase, Subscription, copies_of};
+use hub_core::topic::{Subscription, copies_of};
 use hub_storage::sqlite;
 use hub_storage::suite::{FakeLog, FakeReplicator, Fault, Written};
 use tokio::sync::watch;

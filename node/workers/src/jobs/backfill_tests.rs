@@ -2,15 +2,17 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use hub_core::control::{JobCommand, Registration, TopicCommand};
+use hub_core::backfill::BackfillRequest;
+use hub_core::control::{JobCommand, TopicCommand};
 use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::job::{Job, JobCounts, JobId};
 use hub_core::message::{HoldKind, NewMessage};
 use hub_core::port::{ConsumerQueue, Erasure, ProposeError, Take};
-use hub_core::registry::DeliveryMode;
+use hub_core::publication::Publication;
+use hub_core::registry::{DeliveryMode, Registration};
 use hub_core::time::Timestamp;
-use hub_core::topic::{BackfillRequest, Publication, Subscription};
+use hub_core::topic::Subscription;
 use hub_storage::memory::LocalCache;
 use hub_storage::sqlite;
 use hub_storage::suite::Fault;

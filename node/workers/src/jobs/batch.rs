@@ -4,13 +4,13 @@ use std::collections::{HashMap, HashSet};
 use std::time::Instant;
 
 use futures::{StreamExt, stream};
-use hub_core::access::enforce;
 use hub_core::erasure::Eraser;
 use hub_core::id::{MessageId, SagaId, ServiceName};
 use hub_core::job::{Action, Exclusion, ItemOutcome, Job, JobItem, prior_outcome, resend_message};
 use hub_core::message::{NewMessage, Record, Status};
 use hub_core::port::{AcceptMode, AcceptRefusal, CancelOutcome, Consistency, DeadLetterOutcome, StoreError};
-use hub_core::topic::{Publication, has_copy_for};
+use hub_core::publication::Publication;
+use hub_core::topic::has_copy_for;
 
 use super::Ports;
 
@@ -85,7 +85,7 @@ impl BatchRunner<'_> {
             let records = store.get_many(ids, Consistency::Stale, self.deadline).await;
             for (&id, record) in ids.iter().zip(records) {
                 let denial = record.map(|record| rules.replay_denial(&record?));
-                let refusal = denial.map(|denial| enforce(denial, stats).err().map(|_| ItemOutcome::Failed));
+                let refusal = denial.map(|denial| stats.enforce(denial).err().map(|_| ItemOutcome::Failed));
                 results.extend(refusal.transpose().map(|result| (id, result)));
             }
         }
@@ -224,7 +224,7 @@ impl BatchRunner<'_> {
             ItemOutcome::Failed
         };
         let state = ports.state.borrow();
-        enforce(state.resend_denial(&old.message), &ports.stats).map_err(|denial| fail(&denial))?;
+        ports.stats.enforce(state.resend_denial(&old.message)).map_err(|denial| fail(&denial))?;
 
         let max_age = state.max_age(&old.message.target).unwrap_or_else(|| *ports.max_age.get());
         let mut new = resend_message(self.job, &old, (ports.ids.message_id(now), now, max_age))

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use hub_core::port::{Backlog, BacklogLimits, BacklogSize};
+use hub_core::backlog::{Backlog, BacklogLimits, BacklogSize};
 
 /// The budget of a job in the backlog of one target.
 #[derive(Clone, Copy, Debug)]

@@ -1,13 +1,14 @@
-//! Releases the copies that have waited for a [backfill](hub_core::topic::Backfill), once its job has ended,
+//! Releases the copies that have waited for a [backfill](hub_core::backfill::Backfill), once its job has ended,
 //! and ends its phases.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use hub_core::backfill::BackfillPhase;
 use hub_core::control::{Command, State, TopicCommand};
 use hub_core::id::RequestId;
-use hub_core::port::{HeldCopy, Submitted, SubscriptionId};
-use hub_core::topic::BackfillPhase;
+use hub_core::port::{HeldCopy, Submitted};
+use hub_core::topic::SubscriptionId;
 use uuid::Uuid;
 
 use super::Ports;

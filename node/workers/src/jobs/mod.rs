@@ -11,6 +11,7 @@ mod batch;
 mod budget;
 mod held_copies;
 mod job;
+mod key_order;
 mod next_page;
 #[cfg(test)]
 mod order_tests;
@@ -26,12 +27,11 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use hub_core::backlog::{BacklogLimits, BacklogSize};
 use hub_core::control::{Command, Reply, State};
-use hub_core::job::{Action, JobCursor, JobSpec, ScanPage, scan};
-use hub_core::port::{
-    BackfillStore, BacklogLimits, BacklogSize, Clock, IdSource, MessageStore, Replicator, SharedCache,
-    StoreError,
-};
+use hub_core::job::{Action, JobCursor, JobSpec};
+use hub_core::job_scan::{ScanPage, scan};
+use hub_core::port::{BackfillStore, Clock, IdSource, MessageStore, Replicator, SharedCache, StoreError};
 use hub_core::reloadable::Reloadable;
 use hub_core::stats::Recorder;
 use tokio::sync::{Mutex, watch};

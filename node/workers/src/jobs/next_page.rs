@@ -10,16 +10,17 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hub_core::backlog::BacklogSize;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::job::{
-    Action, DeferredTargets, Job, JobCursor, JobItem, JobList, JobSpec, KeyOrder, KeyedList, ScanPage,
-};
+use hub_core::job::{Action, DeferredTargets, Job, JobCursor, JobItem, JobList, JobSpec};
+use hub_core::job_scan::ScanPage;
 use hub_core::message::{Message, Status};
-use hub_core::port::{BacklogSize, Consistency, StoreError};
+use hub_core::port::{Consistency, StoreError};
 
 use super::Ports;
 use super::budget::BacklogBudget;
 use super::job::MAX_PAGE_SIZE;
+use super::key_order::{KeyOrder, KeyedList};
 
 /// Minimum messages to read at once.
 const MIN_READ_SIZE: u32 = 100;

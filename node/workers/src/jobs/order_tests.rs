@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use hub_core::control::JobCommand;
-use hub_core::delivery::{DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::job::{Action, JobId, Selector};
-use hub_core::message::{Message, NewMessage};
+use hub_core::message::{DeadReason, Message, NewMessage};
 use hub_core::origin::ScheduleOrigin;
 use hub_core::port::{ConsumerQueue, ProposeError, Take};
 use hub_core::topic::copy_id;

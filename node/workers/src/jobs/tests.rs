@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use hub_core::backlog::BacklogLimits;
 use hub_core::control::{Command, JobCommand, Reply, RestoreHold};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::job::{Action, Job, JobCounts, JobId, JobSpec, Selector, Status as JobStatus};
 use hub_core::message::{Message, Priority, Record, Status};
-use hub_core::port::{BacklogLimits, Clock as _};
+use hub_core::port::Clock as _;
 use hub_core::stats::Recorder;
 use hub_core::time::Timestamp;
 use hub_storage::memory::LocalCache;

@@ -1,10 +1,11 @@
 //! The driver against the real store. The test is the participant, and pulls its messages.
 
+use hub_core::backlog::BacklogLimits;
 use hub_core::control::TransactionCommand;
-use hub_core::delivery::{Ack, DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, SagaId, StepName};
-use hub_core::message::{self, Fingerprint, Template};
-use hub_core::port::{BacklogLimits, Claimed, Consistency, ConsumerQueue, MessageStore, ProposeError, Take};
+use hub_core::message::{self, DeadReason, Fingerprint, Template};
+use hub_core::port::{Claimed, Consistency, ConsumerQueue, MessageStore, ProposeError, Take};
 use hub_core::saga::{Cause, Definition, Limits, Outcome, Saga, Status, Step};
 use hub_storage::sqlite;
 use hub_storage::suite::Fault;

@@ -9,11 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hub_core::access::enforce;
+use hub_core::backlog::BACKLOG_FULL_ERROR;
 use hub_core::control::{Command, ScheduleCommand};
-use hub_core::delivery::DeadReason;
-use hub_core::message::Status;
-use hub_core::port::{AcceptMode, BACKLOG_FULL_ERROR, Consistency, StoreError};
+use hub_core::message::{DeadReason, Status};
+use hub_core::port::{AcceptMode, Consistency, StoreError};
 use hub_core::schedule::{Due, Firing, Overlap, Schedule, Skip, SkipReason, Timetable};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
@@ -117,7 +116,7 @@ async fn record_next_run(
 
 async fn skip_reason(ports: &Ports, schedule: &Schedule) -> Result<Option<SkipReason>, StoreError> {
     let denial = ports.registry.borrow().access.template_denial(&schedule.definition.message);
-    if enforce(denial, &ports.stats).is_err() {
+    if ports.stats.enforce(denial).is_err() {
         return Ok(Some(SkipReason::Denied));
     }
 

@@ -4,10 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use hub_core::limit::{LimitOutcome, Rates};
-use hub_core::message::Template;
+use hub_core::message::{Flow, Template};
 use hub_core::port::SharedCache;
 use hub_core::reloadable::Reloadable;
-use hub_core::stats::Flow;
 use parking_lot::Mutex;
 
 /// Takes permits from the same counters as the API.

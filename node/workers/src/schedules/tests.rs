@@ -1,9 +1,10 @@
 //! The driver against the real store, in a cluster whose time is a day ahead of the date.
 
+use hub_core::backlog::BacklogLimits;
 use hub_core::control::ScheduleChange;
 use hub_core::limit::{Rate, Rates};
 use hub_core::message::Template;
-use hub_core::port::{BacklogLimits, MessageStore};
+use hub_core::port::MessageStore;
 use hub_core::schedule::{CatchUp, Definition, Timing};
 use hub_core::time::Timestamp;
 use hub_storage::memory::LocalCache;

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hub_core::backlog::BacklogLimits;
 use hub_core::control::State;
 use hub_core::id::NodeId;
 use hub_core::message::{Filter, Record};
-use hub_core::port::{BacklogLimits, Clock, MessageStore};
+use hub_core::port::{Clock, MessageStore};
 use hub_core::stats::Recorder;
 use hub_core::time::{Moment, Timestamp};
 use hub_storage::suite::ManualClock;

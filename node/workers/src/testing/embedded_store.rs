@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use hub_core::backlog::BacklogLimits;
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{NewMessage, Record};
-use hub_core::port::{AcceptMode, BacklogLimits, Clock, Consistency, IdSource, MessageStore};
+use hub_core::port::{AcceptMode, Clock, Consistency, IdSource, MessageStore};
 use hub_storage::sqlite::{DiskLimit, Feed, Options, SqliteMachine, Store, StoreOptions};
 use hub_storage::suite::{
     LocalReplicator, ManualClock, SequentialIds, TestSlots, plain_message, store_ports,

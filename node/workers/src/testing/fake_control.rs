@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use hub_core::control::{Command, Formats, Machine, Registration, Reply, State};
+use hub_core::control::{Command, Machine, Reply, State};
 use hub_core::delivery::RetryPolicy;
+use hub_core::formats::Formats;
 use hub_core::id::{NodeId, RequestId};
 use hub_core::port::{Clock, Committed, CopyBarrier, Entry, Leadership, MemoryMachine, ReadError, Submitted};
-use hub_core::registry::{DeliverySettings, HealthCheck};
+use hub_core::registry::{DeliverySettings, HealthCheck, Registration};
 use hub_storage::suite::{FakeLog, FakeReplicator, Written};
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -7,16 +7,17 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use hub_core::backlog::{Backlog, BacklogSize};
 use hub_core::control::ArchiveRow;
 use hub_core::fairness::{FlowCounts, FlowSample};
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, BackfillStore, Backlog, BacklogSize, CancelOutcome, Consistency,
-    DeadLetterOutcome, Erasure, HeldCopy, KeyUse, MessageStore, RetryScope, StoreError, SubscriptionId,
-    SweepReport,
+    AcceptMode, AcceptRefusal, Accepted, BackfillStore, CancelOutcome, Consistency, DeadLetterOutcome,
+    Erasure, HeldCopy, KeyUse, MessageStore, RetryScope, StoreError, SweepReport,
 };
 use hub_core::time::Timestamp;
+use hub_core::topic::SubscriptionId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;

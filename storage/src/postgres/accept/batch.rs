@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use hub_core::backlog::BacklogBound;
 use hub_core::fairness::FlowKey;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Fingerprint, NewMessage, Status};
-use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, BacklogBound, StoreError};
+use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, StoreError};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 

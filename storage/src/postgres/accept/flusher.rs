@@ -5,10 +5,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hub_core::backlog::BacklogLimits;
 use hub_core::delivery::Claim;
 use hub_core::id::ServiceName;
 use hub_core::message::NewMessage;
-use hub_core::port::{AcceptMode, BacklogLimits, Claimed, StoreError};
+use hub_core::port::{AcceptMode, Claimed, StoreError};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 

@@ -3,9 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use hub_core::delivery::AttemptOutcome;
 use hub_core::id::NodeId;
-use hub_core::message::Attempt;
+use hub_core::message::{Attempt, AttemptOutcome};
 use hub_core::time::Timestamp;
 use sqlx::postgres::PgRow;
 use sqlx::{Decode, Postgres, Type};

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::backlog::{BacklogLimits, BacklogSize};
 use hub_core::delivery::LEASE_EXPIRED_ERROR;
 use hub_core::fairness::{FlowCounts, FlowKey, Head};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::invariant;
 use hub_core::message::{Status, Transition};
-use hub_core::port::{BacklogLimits, BacklogSize};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 

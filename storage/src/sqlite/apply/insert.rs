@@ -3,9 +3,10 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use hub_core::backlog::{BacklogLimits, BacklogSize};
 use hub_core::id::{MessageId, RequestId};
 use hub_core::message::{HoldKind, NewMessage, Status};
-use hub_core::port::{AcceptRefusal, Accepted, BacklogLimits, BacklogSize};
+use hub_core::port::{AcceptRefusal, Accepted};
 use hub_core::time::Timestamp;
 
 use super::applier::Applier;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use hub_core::backlog::BacklogSize;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::port::BacklogSize;
 use hub_core::time::Timestamp;
 
 use crate::sqlite::table::deliveries::TargetKey;

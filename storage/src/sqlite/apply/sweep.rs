@@ -2,9 +2,8 @@
 
 use std::sync::LazyLock;
 
-use hub_core::delivery::DeadReason;
 use hub_core::id::MessageId;
-use hub_core::message::{Status, Transition};
+use hub_core::message::{DeadReason, Status, Transition};
 use hub_core::port::SweepReport;
 use hub_core::time::Timestamp;
 use sqlx::AssertSqlSafe;

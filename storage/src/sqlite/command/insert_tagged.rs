@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hub_core::backlog::BacklogLimits;
 use hub_core::codec::CodecError;
 use hub_core::delivery::Claim;
 use hub_core::fairness::FlowKey;
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority};
-use hub_core::port::BacklogLimits;
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use prost::{Message, Oneof};

@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::audit::Record;
+use hub_core::backlog::BacklogLimits;
 use hub_core::codec::{self, CodecError, Decoded, Envelope, Kind};
 use hub_core::control::ArchiveRow;
 use hub_core::delivery::{Ack, Claim, SettleOutcome, Settlement};
 use hub_core::fairness::{FlowKey, Plan};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::NewMessage;
-use hub_core::port::{BacklogLimits, Erasure, FreeSlots, Take};
+use hub_core::port::{Erasure, FreeSlots, Take};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 pub use reply::{GrantedClaim, Reply};

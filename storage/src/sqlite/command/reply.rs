@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use hub_core::backlog::BacklogBound;
 use hub_core::codec::{self, CodecError, Envelope, Kind, decode_body};
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId};
 use hub_core::message::Status;
-use hub_core::port::{
-    AcceptRefusal, Accepted, AckOutcome, BacklogBound, CancelOutcome, DeadLetterOutcome, SweepReport,
-};
+use hub_core::port::{AcceptRefusal, Accepted, AckOutcome, CancelOutcome, DeadLetterOutcome, SweepReport};
 use hub_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

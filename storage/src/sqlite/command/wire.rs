@@ -5,13 +5,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hub_core::audit::Record;
+use hub_core::backlog::BacklogLimits;
 use hub_core::codec::{CodecError, decode_body};
 use hub_core::control::ArchiveRow;
-use hub_core::delivery::{Ack, AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, Claim, SettleOutcome, Settlement};
 use hub_core::fairness::{FlowKey, Plan, Share};
 use hub_core::id::{InstanceId, MessageId, NodeId, ServiceName};
-use hub_core::message::{Attempt, Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority};
-use hub_core::port::{BacklogLimits, Erasure, FreeSlots, Take};
+use hub_core::message::{
+    Attempt, AttemptOutcome, DeadReason, Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority,
+};
+use hub_core::port::{Erasure, FreeSlots, Take};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use serde::{Deserialize, Serialize};

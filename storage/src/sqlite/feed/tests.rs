@@ -5,9 +5,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::FutureExt;
+use hub_core::backlog::BacklogLimits;
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
-use hub_core::port::{BacklogLimits, Claimed, QueueSignal, Stamper, StoreListener, Submitted};
+use hub_core::port::{Claimed, QueueSignal, Stamper, StoreListener, Submitted};
 use hub_core::time::Timestamp;
 use proptest::prelude::*;
 use uuid::Uuid;

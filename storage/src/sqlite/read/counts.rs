@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use hub_core::backlog::{Backlog, BacklogSize};
 use hub_core::id::ServiceName;
 use hub_core::message::Status;
-use hub_core::port::{Backlog, BacklogSize};
 use sqlx::sqlite::SqliteRow;
 
 use super::Reader;

@@ -2,9 +2,10 @@
 
 use std::sync::LazyLock;
 
+use hub_core::backlog::BacklogSize;
 use hub_core::control::ArchiveRow;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::port::{BacklogSize, HeldMessage};
+use hub_core::port::HeldMessage;
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use uuid::Uuid;

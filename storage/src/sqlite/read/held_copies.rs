@@ -1,6 +1,7 @@
 //! Reads the copies that wait for a backfill.
 
-use hub_core::port::{HeldCopy, SubscriptionId};
+use hub_core::port::HeldCopy;
+use hub_core::topic::SubscriptionId;
 use sqlx::sqlite::SqliteRow;
 
 use super::Reader;

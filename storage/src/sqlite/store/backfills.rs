@@ -5,7 +5,8 @@ use std::time::Instant;
 use async_trait::async_trait;
 use futures::future::try_join_all;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::port::{BackfillStore, HeldCopy, HoldResolution, StoreError, SubscriptionId, TransactionStore};
+use hub_core::port::{BackfillStore, HeldCopy, HoldResolution, StoreError, TransactionStore};
+use hub_core::topic::SubscriptionId;
 
 use super::{Store, read_error, unexpected_reply};
 use crate::sqlite::command::{Command, Reply};

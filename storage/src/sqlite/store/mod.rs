@@ -21,18 +21,18 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 pub use disk::{DiskGuard, DiskLimit};
 use futures::future::join_all;
+use hub_core::backlog::{Backlog, BacklogLimits, BacklogSize};
 use hub_core::control::ArchiveRow;
-use hub_core::delivery::DeadReason;
 use hub_core::fairness::{FlowCounts, FlowSample};
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::message::{
-    Attempt, Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status,
+    Attempt, Cursor, DeadGroups, DeadReason, Filter, IdempotencyKey, NewMessage, Page, Record, Status,
 };
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, BacklogSize, CancelOutcome, Clock,
-    Consistency, DeadLetterOutcome, Erasure, IdSource, KeyUse, MessageReplicas, MessageStore, ProposeError,
-    ReadError, Replicator, RetryScope, StoreError, Submitted, SweepReport,
+    AcceptMode, AcceptRefusal, Accepted, CancelOutcome, Clock, Consistency, DeadLetterOutcome, Erasure,
+    IdSource, KeyUse, MessageReplicas, MessageStore, ProposeError, ReadError, Replicator, RetryScope,
+    StoreError, Submitted, SweepReport,
 };
 use hub_core::reloadable::Reloadable;
 pub use service::StoreService;

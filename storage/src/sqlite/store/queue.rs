@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::future::join_all;
-use hub_core::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
+use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::fairness::TenantKey;
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{AGING_INTERVAL, Attempt};
+use hub_core::message::{AGING_INTERVAL, Attempt, AttemptOutcome};
 use hub_core::port::{Claimed, DeliveryQueue, FreeSlots, ProposeError, QueueSignal, StoreError, Submitted};
 use hub_core::time::Timestamp;
 

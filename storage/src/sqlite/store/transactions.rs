@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::future::try_join_all;
+use hub_core::backlog::BacklogSize;
 use hub_core::control::ArchiveRow;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::Status;
-use hub_core::port::{BacklogSize, HeldMessage, HoldResolution, StoreError, TransactionStore};
+use hub_core::port::{HeldMessage, HoldResolution, StoreError, TransactionStore};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use uuid::Uuid;

@@ -3,9 +3,8 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use hub_core::delivery::AttemptOutcome;
 use hub_core::id::{MessageId, NodeId};
-use hub_core::message::Attempt;
+use hub_core::message::{Attempt, AttemptOutcome};
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 

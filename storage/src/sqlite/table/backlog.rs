@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use hub_core::backlog::Backlog;
 use hub_core::id::ServiceName;
-use hub_core::port::Backlog;
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 

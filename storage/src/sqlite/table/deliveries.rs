@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use hub_core::delivery::{AttemptOutcome, Claim};
+use hub_core::delivery::Claim;
 use hub_core::fairness::{FlowCounts, FlowKey};
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{Attempt, Priority, Status};
+use hub_core::message::{Attempt, AttemptOutcome, Priority, Status};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;

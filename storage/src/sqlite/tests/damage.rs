@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use hub_core::backlog::BacklogLimits;
 use hub_core::id::{NodeId, RequestId, ServiceName};
 use hub_core::message::{Filter, Fingerprint, HoldKind, IdempotencyKey, Record, Status};
-use hub_core::port::{BacklogLimits, CheckStatus, Entry, FreeSlots, StateMachine, Submitted};
+use hub_core::port::{CheckStatus, Entry, FreeSlots, StateMachine, Submitted};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use uuid::Uuid;

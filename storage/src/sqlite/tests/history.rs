@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::delivery::{Ack, DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, SettleOutcome, Settlement};
 use hub_core::history::MIN_HISTORY;
 use hub_core::id::{MessageId, NodeId, RequestId};
 use hub_core::job::HistoryRange;
-use hub_core::message::{Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, derived_id};
+use hub_core::message::{DeadReason, Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, derived_id};
 use hub_core::origin::ScheduleOrigin;
 use hub_core::port::{
     AcceptMode, Accepted, Clock, ConsumerQueue, MessageStore, Replicator, StateMachine, Submitted, Take,

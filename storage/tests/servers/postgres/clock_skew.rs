@@ -6,9 +6,9 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::delivery::{DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::MessageId;
-use hub_core::message::{NewMessage, Record, Status};
+use hub_core::message::{DeadReason, NewMessage, Record, Status};
 use hub_core::port::{Clock, Consistency, DeadLetterOutcome, DeliveryQueue, MessageStore};
 use hub_core::time::{Moment, Timestamp};
 use hub_storage::suite::ManualClock;

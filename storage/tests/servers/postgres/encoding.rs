@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use hub_core::delivery::{AttemptOutcome, SettleOutcome, Settlement};
+use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{NodeId, ServiceName};
-use hub_core::message::{Attempt, Fingerprint, IdempotencyKey, NewMessage};
+use hub_core::message::{Attempt, AttemptOutcome, Fingerprint, IdempotencyKey, NewMessage};
 use hub_core::port::{
     AcceptMode, Clock, Consistency, DeliveryQueue, FreeSlots, IdSource, KeyUse, MessageStore,
 };

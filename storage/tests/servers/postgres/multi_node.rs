@@ -4,8 +4,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, SettleOutcome, Settlement};
-use hub_core::message::{Attempt, Fingerprint, IdempotencyKey, Status};
+use hub_core::delivery::{SettleOutcome, Settlement};
+use hub_core::message::{Attempt, AttemptOutcome, Fingerprint, IdempotencyKey, Status};
 use hub_core::port::{AcceptMode, Claimed, Consistency, DeliveryQueue, MessageStore, QueueSignal};
 use hub_storage::suite::ManualClock;
 use uuid::Uuid;

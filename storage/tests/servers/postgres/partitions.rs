@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, SettleOutcome, Settlement};
-use hub_core::message::{Attempt, Filter, Fingerprint, IdempotencyKey, NewMessage};
+use hub_core::delivery::{SettleOutcome, Settlement};
+use hub_core::message::{Attempt, AttemptOutcome, Filter, Fingerprint, IdempotencyKey, NewMessage};
 use hub_core::port::{Clock, Consistency, DeliveryQueue, MessageStore};
 use hub_core::time::Timestamp;
 use hub_storage::suite::ManualClock;

@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::audit;
-use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome, Settlement};
+use hub_core::backlog::Backlog;
+use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{
-    Attempt, Filter, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Page, Record, Status,
+    Attempt, AttemptOutcome, DeadReason, Filter, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Page,
+    Record, Status,
 };
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, AuditLog, Backlog, Claimed, Clock, Consistency, DeliveryQueue, FreeSlots,
+    AcceptMode, AcceptRefusal, AuditLog, Claimed, Clock, Consistency, DeliveryQueue, FreeSlots,
     HoldResolution, IdSource, MessageStore, StoreError, TransactionStore,
 };
 use hub_core::time::Timestamp;

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use hub_core::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
+use hub_core::backlog::BacklogLimits;
+use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{Attempt, NewMessage};
-use hub_core::port::{
-    AcceptMode, BacklogLimits, Clock, DeliveryQueue, FreeSlots, IdSource, MessageStore, QueueSignal,
-};
+use hub_core::message::{Attempt, AttemptOutcome, NewMessage};
+use hub_core::port::{AcceptMode, Clock, DeliveryQueue, FreeSlots, IdSource, MessageStore, QueueSignal};
 use hub_core::time::Timestamp;
 use hub_storage::postgres::{self, Store};
 use hub_storage::rabbitmq::internals::QueueState;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use hub_core::delivery::{Claim, DeadReason, SettleOutcome};
+use hub_core::delivery::{Claim, SettleOutcome};
+use hub_core::message::DeadReason;
 use hub_core::port::{AcceptMode, Clock, DeliveryQueue, FreeSlots, MessageStore, QueueSignal};
 use hub_storage::rabbitmq::QueueKind;
 use hub_storage::rabbitmq::admin::Admin;

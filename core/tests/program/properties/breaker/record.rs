@@ -4,11 +4,11 @@ use hub_core::breaker::{
     BreakerOverride, BreakerVote, Cause, Config, Counts, Mode, Phase, ProbeOutcome, Record, Report,
     State as BreakerState,
 };
-use hub_core::control::{BreakerChange, BreakerCommand, Command, HealthChange, Machine, Registration, Reply};
+use hub_core::control::{BreakerChange, BreakerCommand, Command, HealthChange, Machine, Reply};
 use hub_core::id::{NodeId, RequestId, ServiceName};
 use hub_core::invariant;
 use hub_core::port::{Entry, MemoryMachine, Submitted};
-use hub_core::registry::{CheckKind, Health, HealthCheck};
+use hub_core::registry::{CheckKind, Health, HealthCheck, Registration};
 use hub_core::time::Timestamp;
 use proptest::prelude::*;
 use uuid::Uuid;

@@ -9,6 +9,7 @@ use hub_core::breaker::{
 };
 use hub_core::delivery::{self, AttemptResult, Evidence, RetryPolicy, TargetResponse, TransportError};
 use hub_core::id::{NodeId, ServiceName};
+use hub_core::message::DeadReason;
 use hub_core::time::Timestamp;
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -284,7 +285,7 @@ fn a_401_for_one_message_among_successes_uses_its_retries_and_leaves_the_breaker
     node.attempt_new(1, &status(200));
     for _ in 0..20 {
         let outcome = node.attempt(&mut refused, &status(401)).outcome;
-        assert_eq!(outcome, delivery::Outcome::DeadLetter(delivery::DeadReason::Exhausted));
+        assert_eq!(outcome, delivery::Outcome::DeadLetter(DeadReason::Exhausted));
     }
     assert!(!node.opens());
 }

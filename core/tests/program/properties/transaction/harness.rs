@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use hub_core::control::{Command, Formats, Machine, Reply};
+use hub_core::control::{Command, Machine, Reply};
+use hub_core::formats::Formats;
 use hub_core::id::RequestId;
 use hub_core::invariant;
 use hub_core::port::{Entry, MemoryMachine, Submitted};

@@ -4,7 +4,7 @@
 use std::sync::atomic::AtomicUsize;
 
 use futures::future::join_all;
-use hub_core::delivery::AttemptOutcome;
+use hub_core::message::AttemptOutcome;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use super::*;

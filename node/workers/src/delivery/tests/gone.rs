@@ -1,7 +1,8 @@
 //! A service that answers that it is gone, and one that asks for keys in quotes.
 
 use hub_core::control::Command;
-use hub_core::delivery::{DeadReason, SettleOutcome};
+use hub_core::delivery::SettleOutcome;
+use hub_core::message::DeadReason;
 use hub_core::port::RetryScope;
 use hub_core::registry::{HealthCheck, KeyFormat, PauseCause};
 

@@ -1,8 +1,8 @@
 //! What a target receives, and how each of its responses ends an attempt.
 
-use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
+use hub_core::delivery::SettleOutcome;
 use hub_core::id::SagaId;
-use hub_core::message::{Attempt, Extras, SagaExtras};
+use hub_core::message::{Attempt, AttemptOutcome, DeadReason, Extras, SagaExtras};
 use hub_core::origin::{SagaOrigin, SagaPhase};
 use hub_core::registry::Secret;
 use hub_core::time::Timestamp;

@@ -1,6 +1,7 @@
 //! Draining, giving up, and losing the leadership.
 
-use hub_core::delivery::{AttemptOutcome, SettleOutcome};
+use hub_core::delivery::SettleOutcome;
+use hub_core::message::AttemptOutcome;
 use hub_core::port::DeliverySlots;
 
 use super::target::{Action, Target};

@@ -1,6 +1,7 @@
 //! Targets whose release cannot read a message, or that ask for a delay of one.
 
-use hub_core::delivery::{DeadReason, RetryPolicy, SettleOutcome};
+use hub_core::delivery::{RetryPolicy, SettleOutcome};
+use hub_core::message::DeadReason;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 

@@ -97,7 +97,7 @@ impl ClusterControl for Cluster {
             control: GroupStatus::default(),
             messages: Some(GroupStatus::default()),
             nodes: (1..=self.0).map(node).collect(),
-            formats: hub_core::control::Formats::default(),
+            formats: hub_core::formats::Formats::default(),
             keeps_dead_letters: false,
             restore_hold: None,
             store: None,

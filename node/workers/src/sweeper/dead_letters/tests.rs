@@ -1,6 +1,7 @@
 //! Which dead letters go, and when.
 
-use hub_core::control::{Formats, RestoreHold};
+use hub_core::control::RestoreHold;
+use hub_core::formats::Formats;
 use hub_core::id::MessageId;
 use hub_core::port::Clock as _;
 use uuid::Uuid;

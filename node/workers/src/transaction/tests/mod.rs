@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::breaker::{Config, Gate};
-use hub_core::control::{BreakerCommand, Command, Registration, Reply, TransactionCommand};
+use hub_core::control::{BreakerCommand, Command, Reply, TransactionCommand};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{HoldKind, Status as MessageStatus};
 use hub_core::port::{
     Clock, HoldResolution, IdSource, Leadership, TransactionNotifier, TransactionStore, WaitUntil,
 };
-use hub_core::registry::HealthCheck;
+use hub_core::registry::{HealthCheck, Registration};
 use hub_core::transaction::{
     Begin, BranchEnd, Decision, Outcome, Participant, Reason, RequestedPhase, Status, Transaction,
     TransactionId,

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use hub_core::backlog::BacklogSize;
 use hub_core::control::ArchiveRow;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{HoldKind, Status};
-use hub_core::port::{BacklogSize, HeldMessage, HoldResolution, StoreError, TransactionStore};
+use hub_core::port::{HeldMessage, HoldResolution, StoreError, TransactionStore};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use parking_lot::Mutex;

@@ -3,10 +3,11 @@
 //! The statements name every priority, so that a condition on `due` is a range of the index.
 
 use async_trait::async_trait;
+use hub_core::backlog::BacklogSize;
 use hub_core::fairness::{FlowCounts, FlowKey, FlowSample, Head, SampledMessage};
 use hub_core::id::ServiceName;
 use hub_core::message::Priority;
-use hub_core::port::{BacklogSize, Clock, StoreError};
+use hub_core::port::{Clock, StoreError};
 use hub_core::time::Timestamp;
 use sqlx::Sqlite;
 use sqlx::query::Query;

@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hub_core::delivery::{Ack, AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
+use hub_core::backlog::BacklogLimits;
+use hub_core::delivery::{Ack, Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
-use hub_core::message::{Attempt, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority};
-use hub_core::port::{BacklogLimits, FreeSlots, Take};
+use hub_core::message::{
+    Attempt, AttemptOutcome, DeadReason, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority,
+};
+use hub_core::port::{FreeSlots, Take};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use hub_storage::sqlite::command::{ClaimDue, ClaimOne, HoldDecision, Insert, Item, Sweep, TrimHistory};

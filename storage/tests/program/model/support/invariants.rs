@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use hub_core::delivery::AttemptOutcome;
+use hub_core::backlog::Backlog;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::invariant::{self, StoredMessage};
-use hub_core::port::Backlog;
+use hub_core::message::AttemptOutcome;
 use hub_core::time::Timestamp;
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use hub_core::backlog::{BacklogBound, BacklogLimits};
 use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId};
 use hub_core::message::{NewMessage, Priority, PriorityRange, Status, priority_ranges};
 use hub_core::port::{
-    AcceptRefusal, Accepted, AckOutcome, BacklogBound, BacklogLimits, CancelOutcome, DeadLetterOutcome,
-    FreeSlots, SweepReport,
+    AcceptRefusal, Accepted, AckOutcome, CancelOutcome, DeadLetterOutcome, FreeSlots, SweepReport,
 };
 use hub_core::time::Timestamp;
 use hub_storage::sqlite::command::{ClaimDue, GrantedClaim, HoldDecision, Insert, Item, Sweep};

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use crate::time::Timestamp;
 
+/// The error message of a dead letter `backlog_full`.
+pub const BACKLOG_FULL_ERROR: &str = "the backlog of its target was full";
+
 /// A bound of a target's backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BacklogBound {

@@ -9,11 +9,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use super::{Action, JobCursor, JobList, JobSpec, ScanPage, scan};
-use crate::control::State;
-use crate::id::MessageId;
-use crate::message::{MAX_PAGE_BYTES, Record};
-use crate::port::{Consistency, MessageStore, StoreError};
+use hub_core::control::State;
+use hub_core::id::MessageId;
+use hub_core::job::{Action, JobCursor, JobList, JobSpec};
+use hub_core::job_scan::{ScanPage, scan};
+use hub_core::message::{MAX_PAGE_BYTES, Record};
+use hub_core::port::{Consistency, MessageStore, StoreError};
 
 /// Most messages in a span.
 const SPAN_SIZE: u32 = 250;
@@ -51,15 +52,15 @@ struct Span {
 
 /// Where the list [`JobList::Keyed`] comes from.
 #[derive(Clone, Copy)]
-pub struct KeyedList<'a> {
+pub(super) struct KeyedList<'a> {
     /// The message store.
-    pub store: &'a dyn MessageStore,
+    pub(super) store: &'a dyn MessageStore,
     /// The control state.
-    pub state: &'a State,
+    pub(super) state: &'a State,
     /// The job, which may be narrowed to one target.
-    pub spec: &'a JobSpec,
+    pub(super) spec: &'a JobSpec,
     /// Gives the deadline for a read that begins now.
-    pub deadline: &'a (dyn Fn() -> Instant + Sync),
+    pub(super) deadline: &'a (dyn Fn() -> Instant + Sync),
 }
 
 impl KeyedList<'_> {
@@ -98,7 +99,7 @@ impl KeyedList<'_> {
 
 /// The list [`JobList::Keyed`] of one job, sorted.
 #[derive(Debug)]
-pub struct KeyOrder {
+pub(super) struct KeyOrder {
     /// By their lowest position.
     spans: Vec<Span>,
 }
@@ -108,7 +109,7 @@ impl KeyOrder {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn read(list: KeyedList<'_>) -> Result<Self, StoreError> {
+    pub(super) async fn read(list: KeyedList<'_>) -> Result<Self, StoreError> {
         let mut spans = Vec::new();
         let mut next = Some(JobList::Keyed.start());
 
@@ -131,7 +132,7 @@ impl KeyOrder {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn scan(
+    pub(super) async fn scan(
         &self,
         list: KeyedList<'_>,
         after: Option<MessageId>,

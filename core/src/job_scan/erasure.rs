@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use uuid::Uuid;
 
-use super::spec::MAX_CLOCK_SKEW;
-use super::{Exclusion, JobCursor, JobList, JobSpec, ScanPage};
+use super::ScanPage;
 use crate::id::{MessageId, SagaId};
+use crate::job::{Exclusion, JobCursor, JobList, JobSpec, MAX_CLOCK_SKEW};
 use crate::message::{Cursor, Record, Template};
 use crate::port::{MessageStore, StoreError};
 use crate::saga::{Saga, Sagas};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::job::{Action, JobId, JobSpec, Selector};
-use crate::port::SubscriptionId;
 use crate::time::Timestamp;
+use crate::topic::SubscriptionId;
 
 /// What a caller asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! Whether a target may be called now. Nothing else decides this.
 
-use crate::control::RestoreHold;
+use super::RestoreHold;
 use crate::registry::{DeliveryMode, Service};
 use crate::time::Timestamp;
 

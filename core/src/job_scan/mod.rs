@@ -1,10 +1,14 @@
-//! Reads the messages of a job from the store, by their ids.
+//! Reads the messages of a [job](crate::job) from the store, by their ids: for the worker that carries it
+//! out, and for the previews of the API.
+
+mod backfill;
+mod erasure;
 
 use std::time::Instant;
 
-use super::{Action, Exclusion, JobCursor, JobList, JobSpec, backfill, erasure};
 use crate::control::State;
 use crate::id::{MessageId, SagaId};
+use crate::job::{Action, Exclusion, JobCursor, JobList, JobSpec};
 use crate::message::{Cursor, Filter, ListOrder, Page, Record};
 use crate::port::{Consistency, MessageStore, StoreError};
 
@@ -22,7 +26,7 @@ pub struct ScanPage {
 }
 
 impl ScanPage {
-    pub(super) fn new(
+    fn new(
         Page { items: mut records, damaged, .. }: Page,
         find_exclusion: impl Fn(&Record) -> Option<Exclusion>,
         next: Option<JobCursor>,

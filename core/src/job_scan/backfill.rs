@@ -1,9 +1,10 @@
-//! Which publications a [backfill](crate::topic::Backfill) copies.
+//! Which publications a [backfill](crate::backfill::Backfill) copies.
 
 use crate::control::State;
 use crate::id::ServiceName;
 use crate::message::Record;
-use crate::topic::{Publication, has_copy_for};
+use crate::publication::Publication;
+use crate::topic::has_copy_for;
 
 /// Whether a publication was fanned out without a subscriber that would get it now. Needs its last attempt.
 pub(super) fn is_lacking(record: &Record, subscriber: &ServiceName, state: &State) -> bool {
