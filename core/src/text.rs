@@ -74,21 +74,3 @@ fn is_plain_segment(mut bytes: &[u8]) -> bool {
         };
     }
 }
-
-impl TargetUrl {
-    /// The id of an instance that registers without one. It is derived from the URL, so that registering
-    /// again changes nothing.
-    ///
-    /// # Errors
-    /// The host gives no valid id.
-    pub fn instance_id(&self) -> Result<InstanceId, NameError> {
-        let normal = self.to_string();
-        let authority = normal.split_once("://").map_or(normal.as_str(), |(_, authority)| authority);
-        let authority = authority.split_once('/').map_or(authority, |(host, _)| host);
-        let mut id = authority.replace([':', '[', ']'], "-");
-        if !self.path.is_empty() || id.len() > 80 {
-            id = format!("{id:.80}-{:016x}", StableHash::default().text(&normal).finish());
-        }
-        id.trim_start_matches(['-', '.', '_']).parse()
-    }
-}
