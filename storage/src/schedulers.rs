@@ -48,7 +48,7 @@ struct Target {
     skipped_under: Option<FlowRules>,
 }
 
-/// All times are by the store's clock. `leases` are always those of the target.
+/// All times are by the store's clock. `claim_counts` are always those of the target.
 pub(crate) struct Schedulers {
     slots: Arc<dyn DeliverySlots>,
     targets: Mutex<HashMap<ServiceName, Target>>,
@@ -78,12 +78,12 @@ impl Schedulers {
         (target, count): (&ServiceName, u32),
         owner: NodeId,
         rules: &FlowRules,
-        leases: &FlowCounts,
+        claim_counts: &FlowCounts,
     ) -> Plan {
         let in_progress =
-            if owner == NodeId::CONSUMER { leases.clone() } else { self.slots.in_progress(target) };
+            if owner == NodeId::CONSUMER { claim_counts.clone() } else { self.slots.in_progress(target) };
         self.record_skipping(target, rules);
-        let held_back = HeldBack::new(rules, leases);
+        let held_back = HeldBack::new(rules, claim_counts);
         let plan = self.with(target, |scheduler| scheduler.plan(request, count, held_back, in_progress));
 
         // No other claim finds the messages that the scheduler does not know of.
@@ -112,14 +112,24 @@ impl Schedulers {
     }
 
     /// Whether a flow that is not held back has a due message, as far as this node knows.
-    pub(crate) fn has_eligible(&self, target: &ServiceName, rules: &FlowRules, leases: &FlowCounts) -> bool {
-        let held_back = HeldBack::new(rules, leases);
+    pub(crate) fn has_eligible(
+        &self,
+        target: &ServiceName,
+        rules: &FlowRules,
+        claim_counts: &FlowCounts,
+    ) -> bool {
+        let held_back = HeldBack::new(rules, claim_counts);
         self.with(target, |scheduler| scheduler.first_due(|flow| !held_back.contains(flow))).is_some()
     }
 
     /// Whether a claim would find nothing although messages may be due. A listing then checks that.
-    pub(crate) fn is_held_back(&self, target: &ServiceName, rules: &FlowRules, leases: &FlowCounts) -> bool {
-        let is_held_back = rules.is_restrictive() && !self.has_eligible(target, rules, leases);
+    pub(crate) fn is_held_back(
+        &self,
+        target: &ServiceName,
+        rules: &FlowRules,
+        claim_counts: &FlowCounts,
+    ) -> bool {
+        let is_held_back = rules.is_restrictive() && !self.has_eligible(target, rules, claim_counts);
         if is_held_back {
             self.record_skipping(target, rules);
             self.listing_requested.notify_one();
@@ -166,9 +176,9 @@ impl Schedulers {
         target: &ServiceName,
         paused_tenant: Option<TenantKey>,
         rules: &FlowRules,
-        leases: &FlowCounts,
+        claim_counts: &FlowCounts,
     ) -> ProbeSearch {
-        let held_back = HeldBack::new(rules, leases);
+        let held_back = HeldBack::new(rules, claim_counts);
         self.with(target, |scheduler| match paused_tenant {
             Some(tenant) => {
                 let mut heads = scheduler.heads_of(tenant);

@@ -25,7 +25,7 @@ impl<'a> HeldBackTenants<'a> {
         paused: &'a [PausedTenant],
     ) -> Result<Self, StoreError> {
         let leases = match service.delivery.tenant_concurrency {
-            Some(_) => hub.store_call(hub.deadline(), hub.store.count_leases(&service.name)).await?,
+            Some(_) => hub.store_call(hub.deadline(), hub.store.count_claims(&service.name)).await?,
             None => FlowCounts::default(),
         };
 

@@ -395,7 +395,7 @@ impl MessageStore for FakeStore {
         None
     }
 
-    async fn count_leases(&self, target: &ServiceName) -> Result<FlowCounts, StoreError> {
+    async fn count_claims(&self, target: &ServiceName) -> Result<FlowCounts, StoreError> {
         let filter =
             Filter { target: Some(target.clone()), status: Some(Status::Delivering), ..Filter::default() };
         let claimed = self.list(&filter, None, u32::MAX).await?.items;

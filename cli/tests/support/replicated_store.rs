@@ -297,8 +297,8 @@ impl MessageStore for ViaFollower {
         self.leader.count_due(target).await
     }
 
-    async fn count_leases(&self, target: &ServiceName) -> Result<FlowCounts, StoreError> {
-        self.leader.count_leases(target).await
+    async fn count_claims(&self, target: &ServiceName) -> Result<FlowCounts, StoreError> {
+        self.leader.count_claims(target).await
     }
 
     async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError> {

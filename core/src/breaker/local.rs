@@ -91,9 +91,9 @@ pub struct LocalBreaker {
     pub(super) reported_at: Option<Timestamp>,
     /// A probe or a trial is under way.
     pub(super) probe_in_flight: bool,
-    /// The last outcome of a probe, with its lease's epoch: each epoch takes one.
+    /// The last outcome of a probe, with its grant's epoch: each epoch takes one.
     pub(super) probe_outcome: Option<(u64, ProbeOutcome)>,
-    /// The epoch of the first lease that this process got. An older lease may be in use by a delivery that an
+    /// The epoch of the first grant that this process got. An older grant may be in use by a delivery that an
     /// earlier process of this node left behind.
     pub(super) granted: Option<u64>,
     /// A probe was given back since this node last asked for one. The target may have received it all the
@@ -443,9 +443,9 @@ fn newest_objection(record: &Record) -> Option<Timestamp> {
 pub enum CallPermit {
     /// The breaker is closed: a normal delivery.
     Normal,
-    /// The probe that the cluster leased to this node.
+    /// The probe that the cluster granted to this node.
     Probe {
-        /// The lease's epoch.
+        /// The grant's epoch.
         epoch: u64,
         /// When the delivery must have ended, answered or not. By this node's clock, which may be behind the
         /// leader's.

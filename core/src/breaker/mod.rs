@@ -5,9 +5,9 @@
 //! results of probes and operators' overrides, but never of single calls.
 
 mod config;
-mod lease;
 mod local;
 mod overrides;
+mod probe;
 mod record;
 mod report;
 mod streak;
@@ -16,9 +16,9 @@ mod vote;
 mod window;
 
 pub use config::Config;
-pub use lease::ProbeOutcome;
 pub use local::{CallContext, CallEffects, CallPermit, CallTicket, Gate, LocalBreaker, UnhealthyVerdict};
 pub use overrides::{BreakerOverride, MAX_MODE_DURATION, OverrideError, is_valid_comment};
+pub use probe::ProbeOutcome;
 pub use record::{Closed, Mode, Phase, Probe, Record, State, Vote};
 pub use report::{BreakerVote, NextReport, Report};
 pub use streak::CallSubject;

@@ -72,14 +72,14 @@ pub struct Closed {
     pub healthy_since: Option<Timestamp>,
 }
 
-/// The only lease on the target's next delivery.
+/// The only grant on the target's next delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Probe {
     /// The node that holds it.
     pub node: NodeId,
     /// When it was granted, or renewed after a success.
     pub granted_at: Timestamp,
-    /// A delivery must begin before this, so that it has ended, answered or not, when the lease ends.
+    /// A delivery must begin before this, so that it has ended, answered or not, when the grant ends.
     pub begin_before: Timestamp,
     /// When it ends, reported or not.
     pub lease_until: Timestamp,
@@ -103,7 +103,7 @@ pub enum Phase {
     HalfOpen {
         /// When it last stopped being closed.
         opened_at: Timestamp,
-        /// The lease of the node that may deliver.
+        /// The grant of the node that may deliver.
         probe: Probe,
     },
 }
@@ -202,7 +202,7 @@ impl Record {
     }
 
     /// When the leader must propose an `Advance` unless something else comes first: to count votes, or to end
-    /// a lease or a mode. `None` for an idle breaker, which costs no log entries.
+    /// a grant or a mode. `None` for an idle breaker, which costs no log entries.
     #[must_use]
     pub fn due_at(&self) -> Option<Timestamp> {
         let own = match &self.phase {

@@ -36,7 +36,7 @@ pub enum TransitionReason {
     ProbeFailed,
     /// A probe was throttled.
     ProbeThrottled,
-    /// The probe's lease ended without a result.
+    /// The probe's grant ended without a result.
     LeaseEnded,
     /// An operator set this mode.
     ModeSet {
@@ -113,7 +113,7 @@ pub enum Refused {
     ProbeTaken {
         /// The node that has it.
         node: NodeId,
-        /// When its lease ends at the latest.
+        /// When its grant ends at the latest.
         until: Timestamp,
     },
     /// The reporting node does not have the probe.

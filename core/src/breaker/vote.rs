@@ -75,7 +75,7 @@ impl Record {
         true
     }
 
-    /// Drops the vote of a removed node. A lease that it holds ends by itself.
+    /// Drops the vote of a removed node. A grant that it holds ends by itself.
     pub fn remove_vote(&mut self, clock: Timestamp, node: NodeId) {
         if let Phase::Closed(closed) = &mut self.phase
             && closed.votes.remove(&node).is_some()

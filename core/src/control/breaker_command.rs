@@ -53,7 +53,7 @@ pub enum BreakerCommand {
         service: ServiceName,
         /// The reporting node.
         node: NodeId,
-        /// The lease's epoch.
+        /// The grant's epoch.
         epoch: u64,
         /// The outcome of the probe.
         outcome: ProbeOutcome,

@@ -74,7 +74,7 @@ impl<'a> Planner<'a> {
 
     /// Counts places as taken.
     pub(super) fn count(&mut self, Share { priority, flow, count }: Share) {
-        self.held_back.add_leases(flow, count.into());
+        self.held_back.add_claims(flow, count.into());
         self.by_flow.add(flow, count.into());
         *self.by_sender.entry(flow.sender()).or_default() += u64::from(count);
         *self.planned.entry((priority, flow)).or_default() += count;

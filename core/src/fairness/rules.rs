@@ -9,7 +9,7 @@ use super::{FlowCounts, FlowKey, TenantKey};
 /// What restricts the tenants of a target. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FlowRules {
-    /// The most leases that one tenant may hold in the whole cluster.
+    /// The most claims that one tenant may hold in the whole cluster.
     pub tenant_limit: Option<u32>,
     /// The tenants that this node has paused.
     pub paused: OrdSet<TenantKey>,
@@ -34,15 +34,15 @@ impl FlowRules {
 pub struct HeldBack<'a> {
     pub(super) rules: &'a FlowRules,
     /// Empty without a limit.
-    leases: HashMap<TenantKey, u64>,
+    claim_counts: HashMap<TenantKey, u64>,
 }
 
 impl<'a> HeldBack<'a> {
-    /// `leases` are all those of the target.
+    /// `claim_counts` are all those of the target.
     #[must_use]
-    pub fn new(rules: &'a FlowRules, leases: &FlowCounts) -> Self {
-        let mut held_back = Self { rules, leases: HashMap::new() };
-        leases.iter().for_each(|(flow, count)| held_back.add_leases(flow, count));
+    pub fn new(rules: &'a FlowRules, claim_counts: &FlowCounts) -> Self {
+        let mut held_back = Self { rules, claim_counts: HashMap::new() };
+        claim_counts.iter().for_each(|(flow, count)| held_back.add_claims(flow, count));
         held_back
     }
 
@@ -52,19 +52,19 @@ impl<'a> HeldBack<'a> {
         self.rules.is_paused(flow) || self.room(flow) == 0
     }
 
-    /// How many more leases the limit allows this flow.
+    /// How many more claims the limit allows this flow.
     #[must_use]
     pub fn room(&self, flow: FlowKey) -> u32 {
         let Some((limit, tenant)) = self.rules.tenant_limit.zip(flow.tenant()) else { return u32::MAX };
 
-        let held = self.leases.get(&tenant).copied().unwrap_or(0);
+        let held = self.claim_counts.get(&tenant).copied().unwrap_or(0);
         limit.saturating_sub(u32::try_from(held).unwrap_or(u32::MAX))
     }
 
-    /// Counts new leases of a flow.
-    pub fn add_leases(&mut self, flow: FlowKey, count: u64) {
+    /// Counts new claims of a flow.
+    pub fn add_claims(&mut self, flow: FlowKey, count: u64) {
         if let Some(tenant) = flow.tenant().filter(|_| self.rules.tenant_limit.is_some()) {
-            *self.leases.entry(tenant).or_default() += count;
+            *self.claim_counts.entry(tenant).or_default() += count;
         }
     }
 }

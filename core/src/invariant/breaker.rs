@@ -23,7 +23,7 @@ pub fn breaker(record: &Record, clock: Timestamp) -> Result<(), String> {
                 "probed before it opened, or in the future".into()
             })?;
             let ends = probe.begin_before <= probe.lease_until && probe.lease_until < Timestamp::MAX;
-            ensure(ends, || "a lease without an end".into())?;
+            ensure(ends, || "a grant without an end".into())?;
         }
     }
     let fits = match record.mode {
@@ -66,7 +66,7 @@ fn check_closed(closed: &Closed, clock: Timestamp) -> Result<(), String> {
 }
 
 /// Checks the step from `before` to `after` at the state's time `clock`. The epoch never goes back, and each
-/// change of the state, mode, settings or successes takes a new one. A running lease changes its holder only
+/// change of the state, mode, settings or successes takes a new one. A running grant changes its holder only
 /// by way of another state, and only enough probes or an operator close a breaker.
 pub fn breaker_step(before: &Record, after: &Record, clock: Timestamp) -> Result<(), String> {
     ensure(before.epoch <= after.epoch, || {

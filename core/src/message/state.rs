@@ -37,7 +37,7 @@ pub enum Status {
 pub enum Transition {
     /// A node claims it for an attempt.
     Claim,
-    /// The claim is returned, or its lease ran out, with no attempt counted.
+    /// The claim is returned, or it expired, with no attempt counted.
     Release,
     /// The attempt succeeded.
     Deliver,

@@ -49,7 +49,7 @@ pub struct FreeSlots {
     /// The number of free slots.
     pub count: u32,
     /// How long the claims should last: the attempt timeout plus 10 s.
-    pub lease: Duration,
+    pub claim_duration: Duration,
     /// The target gets no further message once its contents and metadata have reached this size.
     pub max_bytes: u64,
 }
@@ -57,8 +57,8 @@ pub struct FreeSlots {
 impl FreeSlots {
     /// Slots for messages of any size.
     #[must_use]
-    pub const fn new(target: ServiceName, count: u32, lease: Duration) -> Self {
-        Self { target, count, lease, max_bytes: u64::MAX }
+    pub const fn new(target: ServiceName, count: u32, claim_duration: Duration) -> Self {
+        Self { target, count, claim_duration, max_bytes: u64::MAX }
     }
 
     /// Adds up the entries of each target, in the place of its first.
@@ -153,14 +153,14 @@ pub trait DeliveryQueue: Send + Sync + 'static {
         &self,
         target: &ServiceName,
         paused_tenant: Option<TenantKey>,
-        lease: Duration,
+        claim_duration: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError>;
 
     /// Settles attempts. `false` for each that came too late: its claim no longer holds, and nothing changed.
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError>;
 
-    /// Targets that have due messages, and when the next of the others becomes due (leases included).
+    /// Targets that have due messages, and when the next of the others becomes due (claims included).
     async fn due(&self) -> Result<(Vec<ServiceName>, Option<Timestamp>), StoreError>;
 
     /// Notes that this node will claim nothing for this target for a while: messages that were prefetched for
@@ -176,8 +176,8 @@ pub trait DeliveryQueue: Send + Sync + 'static {
 
 /// What the store asks the dispatcher when it accepts or claims a message.
 pub trait DeliverySlots: Send + Sync + 'static {
-    /// Takes a slot for one message of this size if the target may be called now. Returns the lease that the
-    /// claim needs.
+    /// Takes a slot for one message of this size if the target may be called now. Returns the duration that
+    /// the claim needs.
     fn try_reserve(&self, target: &ServiceName, bytes: u64) -> Option<Duration>;
     /// Gives a reserved slot back: the message was not written, or will not be handed over.
     fn release(&self, target: &ServiceName);
@@ -187,7 +187,7 @@ pub trait DeliverySlots: Send + Sync + 'static {
         FlowRules::default()
     }
 
-    /// The messages that this node is pushing to the target. Their leases last longer, until their results
+    /// The messages that this node is pushing to the target. Their claims last longer, until their results
     /// are written.
     fn in_progress(&self, _target: &ServiceName) -> FlowCounts {
         FlowCounts::default()

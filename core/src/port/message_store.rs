@@ -423,7 +423,7 @@ pub trait MessageStore: Send + Sync + 'static {
     async fn count_due(&self, target: &ServiceName) -> Result<u64, StoreError>;
 
     /// The claimed messages of each flow of a target; may lag behind writes.
-    async fn count_leases(&self, target: &ServiceName) -> Result<FlowCounts, StoreError>;
+    async fn count_claims(&self, target: &ServiceName) -> Result<FlowCounts, StoreError>;
 
     /// Samples the messages that wait for a target; may lag.
     async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError>;

@@ -69,7 +69,7 @@ pub struct HealthCheck {
 impl HealthCheck {
     /// How long an instance may go without a heartbeat before it is critical.
     #[must_use]
-    pub fn lease(&self) -> Duration {
+    pub fn ttl(&self) -> Duration {
         Duration::from_secs(u64::from(self.interval_s.max(1)) * u64::from(self.unhealthy.max(1)))
     }
 

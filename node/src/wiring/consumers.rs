@@ -67,7 +67,7 @@ pub(super) fn start(
     let (watcher, poller) = Watcher::new(Arc::clone(queue), context.dyn_clock());
     let (consumers, consumer_worker) = consumers::Ports {
         queue: Arc::clone(queue),
-        registry: groups.state.clone(),
+        control_state: groups.state.clone(),
         control: groups.proposals(),
         max_retries: context.settings.select(|config| config.delivery.max_retries),
         clock: context.dyn_clock(),
@@ -84,7 +84,7 @@ pub(super) fn start(
         store: Arc::clone(&groups.messages.store),
         backfills: Arc::clone(&groups.messages.backfills),
         control: groups.proposals(),
-        registry: groups.state.clone(),
+        control_state: groups.state.clone(),
         is_delivering: Arc::new(move || delivery.is_delivering()),
         max_age: context.settings.select(|config| config.messages.max_age),
         clock: context.dyn_clock(),
@@ -114,7 +114,7 @@ fn start_drivers(
     watcher: Arc<Watcher>,
 ) -> Result<(), prometheus::Error> {
     let ports = driver::Ports {
-        registry: groups.state.clone(),
+        control_state: groups.state.clone(),
         control: groups.proposals(),
         copy: Arc::clone(&groups.messages.control_copy),
         store: Arc::clone(&groups.messages.store),

@@ -13,7 +13,7 @@ use hub_core::port::{
 use hub_node_workers::control_port::LeaderView;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::targets::TargetPolicy;
-use hub_node_workers::{breaker, delivery, health_checker, leases, sweeper};
+use hub_node_workers::{breaker, delivery, health_checker, heartbeats, sweeper};
 use hub_outbound::Outbound;
 use tokio::sync::watch;
 
@@ -127,7 +127,7 @@ pub(crate) fn start(
             transactions: ports.transactions,
             leadership: ports.leadership,
             has_pending_results: Arc::new(move || slots.has_pending_results()),
-            registry: ports.state,
+            control_state: ports.state,
             clock: context.dyn_clock(),
             metrics: context.registry.clone(),
         })
@@ -144,9 +144,9 @@ fn start_health_checks(
     ports: &Ports,
     outbound: Outbound,
 ) -> Result<HealthPorts, CodedError> {
-    let (lease_manager, heartbeats) = leases::Ports {
+    let (heartbeat_monitor, heartbeats) = heartbeats::Ports {
         node: ports.node,
-        registry: ports.state.clone(),
+        control_state: ports.state.clone(),
         control: Arc::clone(&ports.control),
         neighbours: Arc::clone(&ports.health_peers),
         clock: context.dyn_clock(),
@@ -164,11 +164,11 @@ fn start_health_checks(
     let concurrency = context.settings.select(|config| config.delivery.health_checks);
     let (checker, reports) = health_checker::Options { concurrency }
         .build(health_checker::Ports {
-            registry: ports.state.clone(),
+            control_state: ports.state.clone(),
             control: Arc::clone(&ports.control),
             cluster: Arc::clone(&ports.cluster),
             neighbours: Arc::clone(&ports.health_peers),
-            leases: heartbeats.clone(),
+            heartbeats: heartbeats.clone(),
             outbound: outbound.clone(),
             clock: context.dyn_clock(),
             ids: Arc::clone(&context.ids),
@@ -182,7 +182,7 @@ fn start_health_checks(
         reports.clone(),
     );
     context.serving.spawn_worker(task("health_checks"), checker);
-    context.serving.spawn_worker(task("heartbeats"), lease_manager);
+    context.serving.spawn_worker(task("heartbeats"), heartbeat_monitor);
     Ok(HealthPorts {
         reports: Arc::new(reports),
         heartbeats: Arc::new(heartbeats),

@@ -40,7 +40,7 @@ pub(super) fn start(
         queue: Arc::clone(&groups.messages.consumers),
         store: Arc::clone(&groups.messages.store),
         leadership: reporter.watch.view.clone(),
-        registry: groups.state.clone(),
+        control_state: groups.state.clone(),
         clock: context.dyn_clock(),
         metrics: context.registry.clone(),
     };

@@ -10,9 +10,9 @@ use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{self, ClusterError, GroupStatus, StateMachine};
 use hub_node_workers::breaker;
+use hub_node_workers::cluster_filter::ClusterFilter;
 use hub_node_workers::control_port::GroupAdmin;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_workers::relay::StateRelay;
 use hub_raft::{ControlGroup, Group, GroupOptions, MemoryOptions, Profile, Transport};
 use tokio::sync::watch;
 
@@ -55,8 +55,8 @@ pub(super) async fn open(
     // New timestamps must not be older than those in the log.
     context.clock.advance_to(state.borrow().clock);
     context.serving.follow(state.clone());
-    let (relay, cluster) = StateRelay::new(state.clone());
-    context.tasks.spawn_worker(task("relay", OnCancel::Drop), relay);
+    let (filter, cluster) = ClusterFilter::new(state.clone());
+    context.tasks.spawn_worker(task("cluster_filter", OnCancel::Drop), filter);
     let breakers = breakers(context, transport.node(), &control, &state)?;
     // The message store reserves delivery slots for new messages, so they exist before it.
     let delivery = delivery::handle(context, state.clone(), breakers.clone());
@@ -98,7 +98,7 @@ fn breakers(
         .subscribe(|config| config.breakers.defaults(), move |defaults| _ = sender.send_replace(*defaults));
     let ports = breaker::Ports {
         node,
-        registry: state.clone(),
+        control_state: state.clone(),
         control: Arc::new(control.clone()),
         clock: context.dyn_clock(),
         ids: Arc::clone(&context.ids),

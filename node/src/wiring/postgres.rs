@@ -15,7 +15,7 @@ use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::markers::{MarkerWriter, Markers};
 use hub_raft::{ControlGroup, Transport};
 use hub_storage::ServerUrl;
-use hub_storage::postgres::{self, Outbox, PgTransactionProjection, Ports};
+use hub_storage::postgres::{self, BrokerPublisher, PgTransactionProjection, Ports};
 use hub_storage::rabbitmq::Broker;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -65,7 +65,7 @@ pub(crate) async fn open(
         clock: context.dyn_clock(),
         ids: Arc::clone(&context.ids),
         slots: Arc::new(slots.clone()),
-        outbox: publisher.clone().map(|publisher| Arc::new(publisher) as Arc<dyn Outbox>),
+        publisher: publisher.clone().map(|publisher| Arc::new(publisher) as Arc<dyn BrokerPublisher>),
         control: Some(Arc::new(LinearizableState { control: control.clone(), state: state.clone() })),
         metrics: postgres::Metrics::register(&context.registry).map_err(metrics_error)?,
     };
@@ -151,7 +151,7 @@ fn start_control_copy(
     generation: u64,
 ) -> Result<ControlCopy, CodedError> {
     let ports = control_copy::Ports {
-        registry: state,
+        control_state: state,
         control: Arc::new(control.clone()),
         store: Arc::clone(store) as _,
         key: copy_keys(&context.config)?.into_iter().next().map(Arc::new),
@@ -174,7 +174,7 @@ fn start_markers(
     copy: ControlCopy,
 ) -> Result<Markers, prometheus::Error> {
     let ports = driver::Ports {
-        registry: state,
+        control_state: state,
         control: Arc::new(control.clone()),
         copy: Arc::new(copy),
         store: Arc::clone(store) as _,

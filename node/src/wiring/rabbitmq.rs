@@ -9,7 +9,7 @@ use hub_core::port::{Check, CheckStatus, DeliveryQueue};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_storage::rabbitmq::admin::Admin;
 use hub_storage::rabbitmq::{
-    Broker, BrokerStatus, BuildError, Error, Options, OutboxStore, Ports, PublisherHandle,
+    Broker, BrokerStatus, BuildError, Error, Options, Ports, PublisherHandle, RowStore,
 };
 use tokio::sync::watch;
 use tracing::warn;
@@ -92,7 +92,7 @@ async fn check_broker(
 }
 
 /// The delivery queue over the broker and a store that was built with its publisher.
-pub(super) fn attach<S: OutboxStore + DeliveryQueue>(
+pub(super) fn attach<S: RowStore + DeliveryQueue>(
     context: &NodeContext,
     broker: Broker,
     store: &Arc<S>,

@@ -35,7 +35,7 @@ pub(crate) fn start(
 ) -> Result<LocalNotifier, CodedError> {
     let ports = Ports {
         node,
-        registry: groups.state.clone(),
+        control_state: groups.state.clone(),
         control: groups.proposals(),
         store: Arc::clone(&groups.messages.transactions),
         markers: groups.messages.markers.clone(),

@@ -16,7 +16,7 @@ use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, GaugeVec, IntGaugeVec, Opts};
 use tokio::sync::watch;
 
-use super::Registry;
+use super::StateReceiver;
 use super::failure_log::log_failure;
 use super::labels::{Labels, OTHERS};
 use crate::control_port::LeaderView;
@@ -40,7 +40,7 @@ pub struct Ports {
     /// The leadership of the group that reports for the cluster.
     pub leadership: watch::Receiver<LeaderView>,
     /// The control state.
-    pub registry: Registry,
+    pub control_state: StateReceiver,
     /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// Where metrics are registered.
@@ -86,7 +86,7 @@ impl BacklogGauges {
     async fn read(&self) -> Result<BTreeMap<String, Counts>, StoreError> {
         let backlogs = self.ports.store.backlogs().await?;
         let waits = self.ports.store.head_wait_times().await?;
-        let state = self.ports.registry.borrow().clone();
+        let state = self.ports.control_state.borrow().clone();
         let mut counts =
             sum_by_label(&self.labels, &backlogs, &waits, |service| state.services.contains_key(service));
 

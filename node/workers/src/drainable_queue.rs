@@ -81,10 +81,10 @@ impl DeliveryQueue for DrainableQueue {
         &self,
         target: &ServiceName,
         paused_tenant: Option<TenantKey>,
-        lease: Duration,
+        claim_duration: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
-        self.inner.claim_untried(target, paused_tenant, lease, deadline).await
+        self.inner.claim_untried(target, paused_tenant, claim_duration, deadline).await
     }
 
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError> {

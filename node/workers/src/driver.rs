@@ -23,7 +23,7 @@ use imbl::ordmap::DiffItem;
 use tokio::task::{AbortHandle, JoinSet};
 use uuid::Uuid;
 
-use super::Registry;
+use super::StateReceiver;
 use super::failure_log::log_failure;
 
 /// Time limit for one call to the store or to the control group.
@@ -47,7 +47,7 @@ pub(super) enum StepError {
 #[derive(Clone)]
 pub struct Ports {
     /// The control state.
-    pub registry: Registry,
+    pub control_state: StateReceiver,
     /// Proposes commands, and names the leader.
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// Holds back what the copy of the control state does not have yet.
@@ -70,13 +70,13 @@ impl Ports {
     }
 
     pub(super) fn max_age(&self, target: &ServiceName) -> Duration {
-        self.registry.borrow().max_age(target).unwrap_or_else(|| *self.max_age.get())
+        self.control_state.borrow().max_age(target).unwrap_or_else(|| *self.max_age.get())
     }
 
     /// Waits until the copy of the control state has all that this node has applied. After a restore from
     /// the database, the cluster then knows of what is done next.
     pub(super) async fn await_copy(&self) {
-        let revision = self.registry.borrow().revision;
+        let revision = self.control_state.borrow().revision;
         self.copy.wait_for(revision).await;
     }
 
@@ -102,8 +102,8 @@ impl Ports {
 
     /// Runs `work` whenever this node leads and the state is not paused. Returns when the node ends.
     pub(super) async fn while_leading<F: Future>(&self, is_paused: fn(&State) -> bool, work: impl Fn() -> F) {
-        let mut registry = self.registry.clone();
-        while registry.wait_for(|state| !is_paused(state)).await.is_ok() {
+        let mut control_state = self.control_state.clone();
+        while control_state.wait_for(|state| !is_paused(state)).await.is_ok() {
             let leadership = self.control.leadership();
             let lead = async {
                 // A deposed leader may not know it yet.
@@ -115,7 +115,7 @@ impl Ports {
             };
             tokio::select! {
                 biased;
-                has_ended = async { registry.wait_for(is_paused).await.is_err() } => if has_ended { return },
+                has_ended = async { control_state.wait_for(is_paused).await.is_err() } => if has_ended { return },
                 _ = self.control.leadership_changed(leadership) => {}
                 () = lead, if leadership.ready => return,
             }
@@ -133,12 +133,12 @@ impl Ports {
         V: Eq,
         F: Future<Output = ()> + Send + 'static,
     {
-        let mut registry = self.registry.clone();
+        let mut control_state = self.control_state.clone();
         let mut seen = OrdMap::new();
         let mut tasks = JoinSet::new();
         let mut handles: BTreeMap<K, AbortHandle> = BTreeMap::new();
         loop {
-            let current = table(&registry.borrow_and_update()).clone();
+            let current = table(&control_state.borrow_and_update()).clone();
             for change in seen.diff(&current) {
                 let outdated = match change {
                     DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
@@ -150,7 +150,7 @@ impl Ports {
             }
             seen = current;
             tokio::select! {
-                changed = registry.changed() => if changed.is_err() { return },
+                changed = control_state.changed() => if changed.is_err() { return },
                 Some(ended) = tasks.join_next() => if let Err(error) = ended && error.is_panic() {
                     std::panic::resume_unwind(error.into_panic());
                 },
@@ -160,10 +160,10 @@ impl Ports {
 
     /// Calls `on_change` with each new state and the one before it. Returns when the node ends.
     pub(super) async fn for_each_change(&self, on_change: impl Fn(&State, &State)) {
-        let mut registry = self.registry.clone();
-        let mut seen = registry.borrow_and_update().clone();
-        while registry.changed().await.is_ok() {
-            let current = registry.borrow_and_update().clone();
+        let mut control_state = self.control_state.clone();
+        let mut seen = control_state.borrow_and_update().clone();
+        while control_state.changed().await.is_ok() {
+            let current = control_state.borrow_and_update().clone();
             on_change(&seen, &current);
             seen = current;
         }

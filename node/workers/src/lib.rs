@@ -5,6 +5,7 @@ pub mod backlog_gauges;
 pub mod breaker;
 pub mod breaker_state;
 pub mod clock;
+pub mod cluster_filter;
 pub mod consumers;
 pub mod control_copy;
 pub mod control_port;
@@ -15,14 +16,13 @@ pub mod driver;
 mod failure_log;
 pub mod fan_out;
 pub mod health_checker;
+pub mod heartbeats;
 pub mod ids;
 pub mod jobs;
 pub mod labels;
-pub mod leases;
 pub mod lifecycle;
 pub mod markers;
 pub mod projector;
-pub mod relay;
 pub mod rescheduler;
 pub mod sagas;
 pub mod schedules;
@@ -37,7 +37,7 @@ use hub_core::control::State;
 use tokio::sync::watch;
 
 /// The control state as this node has applied it, with notification of its changes.
-pub type Registry = watch::Receiver<State>;
+pub type StateReceiver = watch::Receiver<State>;
 
 /// Whether the services, or the restore hold, may differ between two states. Under load, most changes concern
 /// transactions or breakers.

@@ -17,7 +17,7 @@ use super::row;
 const MAX_SHARD_USES: u32 = 2_000;
 
 /// Reads the claimed messages once for all targets, instead of once for each. `$1` is the floor of the
-/// leases.
+/// claims.
 macro_rules! sums {
     ($where:literal) => {
         concat!(
@@ -92,14 +92,14 @@ impl CounterShards {
 
 /// One target's counters.
 pub(super) async fn for_target(inner: &Inner, target: &ServiceName) -> Result<Backlog, PgError> {
-    let query = || sqlx::query(SUM_ONE).bind(inner.lease_scanner.floor()).bind(target.as_str());
+    let query = || sqlx::query(SUM_ONE).bind(inner.expiry_scanner.floor()).bind(target.as_str());
     let rows = inner.reads.read("reading a backlog", inner.default_deadline(), query).await?;
     rows.first().map_or_else(|| Ok(Backlog::default()), read_backlog)
 }
 
 /// All targets' counters.
 pub(super) async fn for_all_targets(inner: &Inner) -> Result<Vec<(ServiceName, Backlog)>, PgError> {
-    let query = || sqlx::query(SUM_ALL).bind(inner.lease_scanner.floor());
+    let query = || sqlx::query(SUM_ALL).bind(inner.expiry_scanner.floor());
     let rows = inner.reads.read("reading the backlogs", inner.default_deadline(), query).await?;
     rows.iter().map(|row| Ok((row::service(row, "target")?, read_backlog(row)?))).collect()
 }

@@ -1,4 +1,4 @@
-//! Claims due messages, and ends claims whose leases have expired.
+//! Claims due messages, and ends claims that have expired.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::LazyLock;
@@ -37,9 +37,9 @@ pub(super) static CLAIM: LazyLock<String> = LazyLock::new(|| {
 });
 pub(super) static CLAIM_BY_ID: LazyLock<String> =
     LazyLock::new(|| format!(include_str!("sql/claim_by_id.sql"), claimed_columns = claimed_columns()));
-pub(super) const EXPIRE_LEASES: &str = include_str!("sql/expire_leases.sql");
+pub(super) const EXPIRE_CLAIMS: &str = include_str!("sql/expire_claims.sql");
 /// Returns a row for each target with waiting messages, and one without a target for the first end of a
-/// lease.
+/// claim.
 pub(super) static DUE: LazyLock<String> =
     LazyLock::new(|| format!(include_str!("sql/due.sql"), above_floor = above_floor("$2", "b.target")));
 
@@ -55,27 +55,27 @@ pub(super) const EXTEND_LEASES: &str = "UPDATE deliveries d SET lease_end = hub_
      WHERE d.id = ANY (ARRAY(SELECT l.id FROM deliveries l WHERE l.owner = 0 AND l.lease_end > '-infinity' \
       AND l.lease_end < (SELECT hub_now() + $1::int8 * interval '1 millisecond') FOR UPDATE SKIP LOCKED))";
 
-/// Maximum number of leases that one search ends.
+/// Maximum number of claims that one search ends.
 const MAX_EXPIRED_PER_SCAN: i64 = 1_000;
 /// Minimum interval between searches.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// Scans of the leases skip the index entries of settled messages, up to where the last poll found none. They
+/// Scans of the claims skip the index entries of settled messages, up to where the last poll found none. They
 /// overlap a little, and a search sometimes covers everything, for late commits and a clock that was set
 /// back.
 const SCAN_OVERLAP_MS: i64 = 5_000;
 const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// No lease is ended for this long after an outage of the database. The nodes need the time to write results
-/// of attempts whose leases have expired meanwhile. Otherwise, messages that have arrived would be delivered
-/// again. `STORE_LEASE_GRACE` in the workers' `pending_results` must not be shorter.
+/// No claim is ended for this long after an outage of the database. The nodes need the time to write results
+/// of attempts whose claims have expired meanwhile. Otherwise, messages that have arrived would be delivered
+/// again. `STORE_EXPIRY_GRACE` in the workers' `pending_results` must not be shorter.
 pub(super) const OUTAGE_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// With a slow standby, shorter pauses are frequent. If each extended the consumers' leases, none would ever
 /// end.
 const LONG_PAUSE: Duration = Duration::from_secs(3);
 
-/// How far the searches for expired leases have come.
+/// How far the searches for expired claims have come.
 #[derive(Default)]
-pub(super) struct LeaseScanner {
+pub(super) struct ExpiryScanner {
     state: Mutex<ScanState>,
     pub(super) freezes: FreezeDetector,
     /// Held while the consumers' leases are extended.
@@ -86,7 +86,7 @@ pub(super) struct LeaseScanner {
 struct ScanState {
     last_scan: Option<Timestamp>,
     last_full_scan: Option<Timestamp>,
-    /// The last poll found no lease that ends by this time of the database's clock.
+    /// The last poll found no claim that ends by this time of the database's clock.
     empty_until: i64,
     /// Whether the consumers have got their grace period since this node's start, and since the last outage
     /// of the database.
@@ -101,7 +101,7 @@ impl ScanState {
     }
 }
 
-impl LeaseScanner {
+impl ExpiryScanner {
     fn pause(&self, now: Instant) {
         let mut state = self.state.lock();
         let since = *state.paused_since.get_or_insert(now);
@@ -154,37 +154,37 @@ impl LeaseScanner {
     }
 
     /// Takes the result of a poll. Unlike the searches, polls go on after an outage.
-    fn record_poll(&self, first_lease_end: Option<Timestamp>, database_now: Timestamp) {
-        let first = first_lease_end.map_or(database_now, |end| end.min(database_now));
+    fn record_poll(&self, first_claim_end: Option<Timestamp>, database_now: Timestamp) {
+        let first = first_claim_end.map_or(database_now, |end| end.min(database_now));
         // Both times are rounded, maybe up.
         self.state.lock().empty_until = first.as_millis() - 1;
     }
 
-    /// Where a scan of the leases starts.
+    /// Where a scan of the claims starts.
     pub(super) fn floor(&self) -> i64 {
         self.state.lock().floor()
     }
 }
 
-/// Ends claims whose leases have expired, and returns how many. Does nothing if that was just done, or right
+/// Ends claims that have expired, and returns how many. Does nothing if that was just done, or right
 /// after an outage of the database.
-pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u64, PgError> {
+pub(super) async fn expire_claims(inner: &Inner, deadline: Instant) -> Result<u64, PgError> {
     if !inner.work.has_been_up_for(OUTAGE_GRACE_PERIOD)
         || !inner.write_health.is_past_grace_period(inner.ports.clock.instant())
     {
-        inner.lease_scanner.pause(inner.ports.clock.instant());
+        inner.expiry_scanner.pause(inner.ports.clock.instant());
         return Ok(0);
     }
     extend_leases_once(inner, deadline).await?;
 
     let now = inner.ports.clock.moment();
-    let Some(floor) = inner.lease_scanner.begin_scan(now.time) else { return Ok(0) };
+    let Some(floor) = inner.expiry_scanner.begin_scan(now.time) else { return Ok(0) };
     let shard = inner.shards.acquire();
-    let query = sqlx::query(EXPIRE_LEASES).bind(floor).bind(MAX_EXPIRED_PER_SCAN).bind(shard.number);
+    let query = sqlx::query(EXPIRE_CLAIMS).bind(floor).bind(MAX_EXPIRED_PER_SCAN).bind(shard.number);
     let query =
         query.bind(now.date.as_millis()).bind(clock_offset::cluster_lead(now)).bind(LEASE_EXPIRED_ERROR);
     let rows = inner.work.write("ending leases", deadline, query).await;
-    let rows = rows.inspect_err(|_| inner.lease_scanner.reset_interval())?;
+    let rows = rows.inspect_err(|_| inner.expiry_scanner.reset_interval())?;
     inner.shards.release(shard);
 
     for row in &rows {
@@ -192,7 +192,7 @@ pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u6
     }
     let count = i64::try_from(rows.len()).unwrap_or(i64::MAX);
     if count >= MAX_EXPIRED_PER_SCAN {
-        inner.lease_scanner.repeat_scan(floor);
+        inner.expiry_scanner.repeat_scan(floor);
     }
     Ok(count.cast_unsigned())
 }
@@ -200,20 +200,20 @@ pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u6
 /// Consumers cannot extend their leases while the database or all nodes are away. A node does not know
 /// whether the others were.
 async fn extend_leases_once(inner: &Inner, deadline: Instant) -> Result<(), PgError> {
-    if !inner.lease_scanner.resume() {
+    if !inner.expiry_scanner.resume() {
         return Ok(());
     }
 
     // All claims and polls get here at once, and the statement is slow behind an old snapshot.
     let during = "extending leases";
-    let _turn = with_deadline(during, deadline, inner.lease_scanner.extension.lock().map(Ok)).await?;
-    if !inner.lease_scanner.resume() {
+    let _turn = with_deadline(during, deadline, inner.expiry_scanner.extension.lock().map(Ok)).await?;
+    if !inner.expiry_scanner.resume() {
         return Ok(());
     }
 
     let query = sqlx::query(EXTEND_LEASES).bind(row::millis(LEASE_GRACE_PERIOD));
     inner.work.write(during, deadline, query).await?;
-    inner.lease_scanner.record_extension();
+    inner.expiry_scanner.record_extension();
     Ok(())
 }
 
@@ -238,7 +238,7 @@ pub(super) async fn claim(
     max_bytes: u64,
     deadline: Instant,
 ) -> Result<Vec<Claimed>, StoreError> {
-    expire_leases(inner, deadline).await.map_err(PgError::into_read_error)?;
+    expire_claims(inner, deadline).await.map_err(PgError::into_read_error)?;
 
     let wants = FreeSlots::merge(&wants);
     let mut budget = ByteBudget { max_bytes, enough_bytes: FreeSlots::total_bytes(&wants), is_unused: true };
@@ -360,12 +360,12 @@ impl<'a> ClaimTransaction<'a> {
 
         let query = sqlx::query(CLAIM_BY_ID.as_str())
             .bind(array(requests, |one| one.id.0))
-            .bind(array(requests, |one| row::millis(one.lease)))
+            .bind(array(requests, |one| row::millis(one.claim_duration)))
             .bind(self.owner.0.cast_signed())
             .bind(self.shard.number)
             .bind(array(requests, |one| byte_limit(one.max_bytes)))
             .bind(byte_limit(total_bytes));
-        self.grant(query, requests.iter().map(|one| one.lease).collect()).await
+        self.grant(query, requests.iter().map(|one| one.claim_duration).collect()).await
     }
 
     /// Returns the targets that have no due message left.
@@ -381,7 +381,7 @@ impl<'a> ClaimTransaction<'a> {
         let query = sqlx::query(CLAIM.as_str())
             .bind(array(wants, |want| want.target.as_str()))
             .bind(array(wants, |want| i64::from(want.count)))
-            .bind(array(wants, |want| row::millis(want.lease)))
+            .bind(array(wants, |want| row::millis(want.claim_duration)))
             .bind(self.owner.0.cast_signed())
             .bind(self.shard.number)
             .bind(row::millis(AGING_INTERVAL))
@@ -391,7 +391,7 @@ impl<'a> ClaimTransaction<'a> {
             .bind(self.inner.floors.to_json())
             .bind(budget.is_unused);
         let before = self.claimed.len();
-        self.grant(query, wants.iter().map(|want| want.lease).collect()).await?;
+        self.grant(query, wants.iter().map(|want| want.claim_duration).collect()).await?;
 
         let mut granted = HashMap::<_, BacklogSize>::new();
         for (Claimed { message, .. }, _) in self.claimed.iter().skip(before) {
@@ -413,14 +413,17 @@ impl<'a> ClaimTransaction<'a> {
             .collect())
     }
 
-    /// Runs a claiming statement, whose rows name their position in `leases`.
-    async fn grant(&mut self, query: PgQuery, leases: Vec<Duration>) -> Result<(), PgError> {
+    /// Runs a claiming statement, whose rows name their position in `durations`.
+    async fn grant(&mut self, query: PgQuery, durations: Vec<Duration>) -> Result<(), PgError> {
         let started = self.inner.ports.clock.now();
 
         for row in &self.fetch(query).await? {
-            let lease = leases.get(read_position(row)?).copied().unwrap_or_default();
+            let claim_duration = durations.get(read_position(row)?).copied().unwrap_or_default();
             let flow = self.inner.flow_index.flow(row::flow(row, "flow")?);
-            self.claimed.push((read_claimed(row, flow, started.plus(lease))?, row::time(row, "claimed_at")?));
+            self.claimed.push((
+                read_claimed(row, flow, started.plus(claim_duration))?,
+                row::time(row, "claimed_at")?,
+            ));
         }
         Ok(())
     }
@@ -448,7 +451,7 @@ pub(super) fn read_position(row: &PgRow) -> Result<usize, PgError> {
     Ok(usize::try_from(row::get::<i64>(row, "ordinal")? - 1).unwrap_or(usize::MAX))
 }
 
-/// Reads a claimed message. `lease_end` is counted from before the request, so the lease never ends later on
+/// Reads a claimed message. `lease_end` is counted from before the request, so the claim never ends later on
 /// this node than in the database.
 fn read_claimed(row: &PgRow, flow: FlowKey, lease_end: Timestamp) -> Result<Claimed, PgError> {
     let message = messages::read(row)?;
@@ -464,31 +467,32 @@ fn read_claimed(row: &PgRow, flow: FlowKey, lease_end: Timestamp) -> Result<Clai
     Ok(Claimed { claim, message, retry_count, snoozes, last_error, flow })
 }
 
-/// Which leases a search for due messages looks at.
+/// Which claims a search for due messages looks at.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum LeaseFilter {
+pub(super) enum ClaimFilter {
     All,
-    /// Behind an old snapshot, this skips the rows of all messages that were settled within their lease.
+    /// Behind an old snapshot, this skips the rows of all messages that were settled before their claims
+    /// ended.
     Expired,
 }
 
 /// Returns the targets with due messages, and when the next message becomes due, by this node's clock.
 pub(super) async fn due(
     inner: &Inner,
-    leases: LeaseFilter,
+    claim_filter: ClaimFilter,
     deadline: Instant,
 ) -> Result<(Vec<ServiceName>, Option<Timestamp>), PgError> {
-    expire_leases(inner, deadline).await?;
-    let mut scan = scan_due(inner, leases, deadline).await?;
-    if scan.has_expired_lease {
-        inner.lease_scanner.reset_interval();
-        expire_leases(inner, deadline).await?;
-        scan = scan_due(inner, leases, deadline).await?;
+    expire_claims(inner, deadline).await?;
+    let mut scan = scan_due(inner, claim_filter, deadline).await?;
+    if scan.has_expired_claim {
+        inner.expiry_scanner.reset_interval();
+        expire_claims(inner, deadline).await?;
+        scan = scan_due(inner, claim_filter, deadline).await?;
     }
     Ok((scan.due.into_iter().collect(), scan.next))
 }
 
-fn due_query(inner: &Inner, leases: LeaseFilter) -> PgQuery {
+fn due_query(inner: &Inner, claim_filter: ClaimFilter) -> PgQuery {
     let floors = inner.floors.to_json();
     let mut targets = BTreeSet::new();
     if floors.is_some() {
@@ -498,15 +502,15 @@ fn due_query(inner: &Inner, leases: LeaseFilter) -> PgQuery {
     }
 
     // Polls are too frequent for the overlap, which the next search covers.
-    let lease_floor = inner.lease_scanner.state.lock().empty_until;
+    let claim_floor = inner.expiry_scanner.state.lock().empty_until;
     sqlx::query(DUE.as_str())
-        .bind(lease_floor)
+        .bind(claim_floor)
         .bind(floors)
-        .bind(leases == LeaseFilter::All)
+        .bind(claim_filter == ClaimFilter::All)
         .bind(targets.iter().map(ServiceName::as_str).collect::<Vec<_>>())
 }
 
-/// The first due time of a target, or without a target the first end of a lease. By the database's clock.
+/// The first due time of a target, or without a target the first end of a claim. By the database's clock.
 struct FirstDue {
     target: Option<ServiceName>,
     at: Timestamp,
@@ -516,18 +520,18 @@ struct FirstDue {
 async fn poll(
     inner: &Inner,
     pool: &PoolHandle,
-    leases: LeaseFilter,
+    claim_filter: ClaimFilter,
     deadline: Instant,
 ) -> Result<Vec<FirstDue>, PgError> {
     let mut firsts = Vec::new();
-    for row in &pool.read("looking for due messages", deadline, || due_query(inner, leases)).await? {
+    for row in &pool.read("looking for due messages", deadline, || due_query(inner, claim_filter)).await? {
         let (at, now) = (row::optional_time(row, "at")?, row::time(row, "now")?);
-        let is_lease = row::get::<Option<&str>>(row, "target")?.is_none();
-        if is_lease {
-            inner.lease_scanner.record_poll(at, now);
+        let is_claim = row::get::<Option<&str>>(row, "target")?.is_none();
+        if is_claim {
+            inner.expiry_scanner.record_poll(at, now);
         }
 
-        let target = (!is_lease).then(|| row::service(row, "target")).transpose()?;
+        let target = (!is_claim).then(|| row::service(row, "target")).transpose()?;
         firsts.extend(at.map(|at| FirstDue { target, at, now }));
     }
     Ok(firsts)
@@ -538,7 +542,7 @@ pub(super) async fn queue_delays(
     inner: &Inner,
     deadline: Instant,
 ) -> Result<Vec<(ServiceName, Duration)>, PgError> {
-    let firsts = poll(inner, &inner.reads, LeaseFilter::Expired, deadline).await?;
+    let firsts = poll(inner, &inner.reads, ClaimFilter::Expired, deadline).await?;
     let due = firsts.into_iter().filter(|first| first.at <= first.now);
     Ok(due.filter_map(|first| Some((first.target?, first.now.since(first.at)))).collect())
 }
@@ -549,20 +553,21 @@ struct DueScan {
     due: BTreeSet<ServiceName>,
     next: Option<Timestamp>,
     /// A claim has expired but was not ended yet.
-    has_expired_lease: bool,
+    has_expired_claim: bool,
 }
 
-async fn scan_due(inner: &Inner, leases: LeaseFilter, deadline: Instant) -> Result<DueScan, PgError> {
+async fn scan_due(inner: &Inner, claim_filter: ClaimFilter, deadline: Instant) -> Result<DueScan, PgError> {
     let now = inner.ports.clock.now();
     let mut scan = DueScan::default();
-    for FirstDue { target, at, now: database_now } in poll(inner, &inner.work, leases, deadline).await? {
+    for FirstDue { target, at, now: database_now } in poll(inner, &inner.work, claim_filter, deadline).await?
+    {
         if at > database_now {
             let at = now.plus(at.since(database_now));
             scan.next = Some(scan.next.map_or(at, |first| first.min(at)));
         } else if let Some(target) = target {
             scan.due.insert(target);
         } else {
-            scan.has_expired_lease = true;
+            scan.has_expired_claim = true;
         }
     }
     Ok(scan)
@@ -577,10 +582,10 @@ mod tests {
     }
 
     #[test]
-    fn a_poll_raises_the_floor_of_leases_up_to_the_first_expired_one() {
-        let scanner = LeaseScanner::default();
-        let floor_after = |first_lease_end| {
-            scanner.record_poll(first_lease_end, second(100));
+    fn a_poll_raises_the_floor_of_claims_up_to_the_first_expired_one() {
+        let scanner = ExpiryScanner::default();
+        let floor_after = |first_claim_end| {
+            scanner.record_poll(first_claim_end, second(100));
             scanner.floor()
         };
 
@@ -590,8 +595,8 @@ mod tests {
     }
 
     #[test]
-    fn a_full_search_for_expired_leases_leaves_the_floor_of_other_scans() {
-        let scanner = LeaseScanner::default();
+    fn a_full_search_for_expired_claims_leaves_the_floor_of_other_scans() {
+        let scanner = ExpiryScanner::default();
         scanner.record_poll(None, second(100));
 
         assert_eq!(scanner.begin_scan(second(100)), Some(0));
@@ -601,7 +606,7 @@ mod tests {
 
     #[test]
     fn a_search_is_full_after_an_outage_and_until_a_full_one_is_complete() {
-        let scanner = LeaseScanner::default();
+        let scanner = ExpiryScanner::default();
         scanner.record_poll(None, second(100));
         scanner.begin_scan(second(100));
 

@@ -5,7 +5,7 @@
 use hub_core::time::{Moment, Timestamp};
 
 /// A smaller difference between the database's clock and the true date does not count, in milliseconds.
-/// Otherwise, times would change a little with the speed of each answer. `insert.sql` and `expire_leases.sql`
+/// Otherwise, times would change a little with the speed of each answer. `insert.sql` and `expire_claims.sql`
 /// contain the same limit.
 const MIN_OFFSET_MS: i64 = 1_000;
 

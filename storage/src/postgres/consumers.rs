@@ -75,7 +75,7 @@ impl ConsumerQueue for Store {
             rows.iter().map(|row| row::message_id(row, "id")).collect::<Result<_, _>>()?;
         let requests: Vec<_> = ids
             .into_iter()
-            .map(|id| RowClaimRequest { id, lease: take.lease, max_bytes: take.max_bytes })
+            .map(|id| RowClaimRequest { id, claim_duration: take.lease, max_bytes: take.max_bytes })
             .collect();
         claim::claim_by_id(inner, NodeId::CONSUMER, &requests, take.max_bytes, deadline).await
     }
@@ -142,7 +142,7 @@ impl ConsumerQueue for Store {
 
     async fn due_targets(&self) -> Result<Vec<ServiceName>, StoreError> {
         let inner = self.inner();
-        let due = claim::due(inner, claim::LeaseFilter::Expired, inner.default_deadline()).await;
+        let due = claim::due(inner, claim::ClaimFilter::Expired, inner.default_deadline()).await;
         Ok(due.map_err(PgError::into_read_error)?.0)
     }
 

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
+use super::broker_publisher::{BrokerPublisher, Outgoing};
+use super::broker_rows::read_outgoing;
 use super::error::PgError;
 use super::floors::QueuePosition;
 use super::inner::Inner;
-use super::outbox::read_outgoing;
-use super::outbox_port::{Outbox, Outgoing};
 use super::row;
 use super::unpublished::PARK;
-use crate::rabbitmq::PUBLISH_LEASE;
+use crate::rabbitmq::PUBLISH_GRACE;
 
 /// A message that has entered the queue of its target.
 pub(super) struct QueuedMessage {
@@ -36,19 +36,19 @@ impl QueuedMessage {
 }
 
 /// For how many milliseconds the sweeper leaves publishing to this node; `None` without a broker.
-pub(super) fn publish_lease(inner: &Inner) -> Option<i64> {
-    inner.ports.outbox.as_ref().map(|_| row::millis(PUBLISH_LEASE))
+pub(super) fn publish_grace(inner: &Inner) -> Option<i64> {
+    inner.ports.publisher.as_ref().map(|_| row::millis(PUBLISH_GRACE))
 }
 
-/// The rows of those that are due must have this node's [`publish_lease`].
+/// The rows of those that are due must have this node's [`publish_grace`].
 pub(super) async fn dispatch(inner: &Inner, queued: Vec<QueuedMessage>, deadline: Instant) {
     queued.iter().for_each(|one| inner.record_waiting(one.position.clone(), one.wait.is_zero()));
 
     let (due, later): (Vec<_>, Vec<_>) = queued.into_iter().partition(|one| one.wait.is_zero());
     let later = later.iter().map(|one| one.wait).min().map(|wait| inner.ports.clock.now().plus(wait));
     let due = due.into_iter().map(|one| one.message);
-    if let Some(outbox) = &inner.ports.outbox {
-        publish(inner, &**outbox, due.collect(), deadline).await;
+    if let Some(publisher) = &inner.ports.publisher {
+        publish(inner, &**publisher, due.collect(), deadline).await;
         inner.signals.notify_due([], later);
     } else {
         inner.signals.notify_due(due.map(|one| one.target), later);
@@ -57,12 +57,12 @@ pub(super) async fn dispatch(inner: &Inner, queued: Vec<QueuedMessage>, deadline
 
 /// Publishes messages that are marked as being published by this node. Those for which the broker has no room
 /// follow later.
-async fn publish(inner: &Inner, outbox: &dyn Outbox, due: Vec<Outgoing>, deadline: Instant) {
+async fn publish(inner: &Inner, publisher: &dyn BrokerPublisher, due: Vec<Outgoing>, deadline: Instant) {
     let (outgoing, parked): (Vec<_>, Vec<_>) = due
         .into_iter()
-        .partition(|one| !inner.bypasses_broker(&one.target) && outbox.reserve(&one.target).is_some());
+        .partition(|one| !inner.bypasses_broker(&one.target) && publisher.reserve(&one.target).is_some());
     if !outgoing.is_empty() {
-        outbox.publish(outgoing);
+        publisher.publish(outgoing);
     }
     if parked.is_empty() {
         return;

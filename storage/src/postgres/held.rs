@@ -112,14 +112,14 @@ async fn write(inner: &Inner, hold_ends: &HoldEnds, deadline: Instant) -> Result
     }
     let ids: Vec<Uuid> = hold_ends.keys().copied().collect();
     let (reasons, ordinals): (Vec<_>, Vec<_>) = hold_ends.values().copied().unzip();
-    let publish = dispatch::publish_lease(inner);
+    let publish = dispatch::publish_grace(inner);
     let query =
         |shard, _| sqlx::query(END_HOLD).bind(&ids).bind(&reasons).bind(publish).bind(shard).bind(&ordinals);
     let mut unknown = false;
     let rows =
         settle::execute_with_retry(inner, "releasing held messages", deadline, &mut unknown, query).await?;
     let ended: Vec<EndedHold> = rows.iter().map(read_ended_hold).collect::<Result<_, _>>()?;
-    if unknown && inner.ports.outbox.is_some() {
+    if unknown && inner.ports.publisher.is_some() {
         // An earlier attempt released them, but its answer was lost, so it is not known which node publishes
         // them. Have them looked for.
         let reported: BTreeSet<Uuid> = ended.iter().map(|one| one.queued.message.id.0).collect();

@@ -9,7 +9,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::accept::WriteQueue;
 use super::backlog::CounterShards;
-use super::claim::LeaseScanner;
+use super::claim::ExpiryScanner;
 use super::connector::Connector;
 use super::floors::{Floors, QueuePosition};
 use super::flow_index::FlowIndex;
@@ -49,7 +49,7 @@ pub(super) struct Inner {
     pub(super) schedulers: Schedulers,
     pub(super) flow_index: FlowIndex,
     pub(super) later_retries: LaterRetries,
-    pub(super) lease_scanner: LeaseScanner,
+    pub(super) expiry_scanner: ExpiryScanner,
     pub(super) retention: retention::Progress,
 }
 

@@ -17,9 +17,9 @@ use super::pool::Pool;
 use super::session::{self, Purpose};
 use super::store::Store;
 use super::{
-    archive, backfills, backlog, blocked_keys, claim, consumers, dead_letter_groups, dead_letter_retention,
-    erasure, expedite, held, key_locks, list, load, old_snapshot, outbox, planned_claim, promoter,
-    queue_reader, record, retention, settle, sweep, unpublished,
+    archive, backfills, backlog, blocked_keys, broker_rows, claim, consumers, dead_letter_groups,
+    dead_letter_retention, erasure, expedite, held, key_locks, list, load, old_snapshot, planned_claim,
+    promoter, queue_reader, record, retention, settle, sweep, unpublished,
 };
 use crate::listing::{ScanState, plan_scans};
 use crate::suite::RealClock;
@@ -52,14 +52,14 @@ pub fn statements() -> [(&'static str, &'static str); 67] {
         ("list a key", list::SELECT_KEY),
         ("claim", claim::CLAIM.as_str()),
         ("untried", claim::UNTRIED),
-        ("expire leases", claim::EXPIRE_LEASES),
+        ("expire leases", claim::EXPIRE_CLAIMS),
         ("due", claim::DUE.as_str()),
         ("first waiting", old_snapshot::FIRST_WAITING.as_str()),
         ("claim by id", claim::CLAIM_BY_ID.as_str()),
-        ("take parked", outbox::TAKE_PARKED.as_str()),
-        ("take overdue", outbox::TAKE_OVERDUE),
-        ("pending publishes", outbox::PENDING_PUBLISHES),
-        ("parked", outbox::TARGETS_WITH_PARKED.as_str()),
+        ("take parked", broker_rows::TAKE_PARKED.as_str()),
+        ("take overdue", broker_rows::TAKE_OVERDUE),
+        ("pending publishes", broker_rows::PENDING_PUBLISHES),
+        ("parked", broker_rows::TARGETS_WITH_PARKED.as_str()),
         ("park", unpublished::PARK),
         ("finish", settle::FINISH.as_str()),
         ("requeue", settle::REQUEUE.as_str()),
@@ -78,7 +78,7 @@ pub fn statements() -> [(&'static str, &'static str); 67] {
         ("lock idle", commands::LOCK_IDLE),
         ("lock deliveries", commands::LOCK_DELIVERIES),
         ("lock messages", commands::LOCK_MESSAGES),
-        ("expire given leases", commands::EXPIRE_LEASES),
+        ("expire given leases", commands::EXPIRE_CLAIMS),
         ("cancel", commands::CANCEL),
         ("replay", commands::REPLAY),
         ("discard", commands::DISCARD),
@@ -93,7 +93,7 @@ pub fn statements() -> [(&'static str, &'static str); 67] {
         ("list heads", queue_reader::LIST_HEADS.as_str()),
         ("count flows", queue_reader::COUNT_FLOWS.as_str()),
         ("pick shares", planned_claim::PICK_SHARES),
-        ("count leases", planned_claim::COUNT_LEASES),
+        ("count leases", planned_claim::COUNT_CLAIMS),
         ("untried in a flow", planned_claim::UNTRIED_IN_FLOW),
         ("pick", queue_reader::PICK.as_str()),
         ("sizes", list::SELECT_SIZES),
@@ -138,7 +138,7 @@ pub fn statements_with_indexes() -> Vec<(String, &'static str)> {
         (queue_reader::LIST_HEADS.clone(), "deliveries_flow"),
         (planned_claim::PICK_SHARES.to_owned(), "deliveries_flow"),
         (planned_claim::UNTRIED_IN_FLOW.to_owned(), "deliveries_flow"),
-        (planned_claim::COUNT_LEASES.to_owned(), "deliveries_lease"),
+        (planned_claim::COUNT_CLAIMS.to_owned(), "deliveries_lease"),
         (queue_reader::PICK.clone(), "deliveries_due"),
         (claim::UNTRIED.to_owned(), "deliveries_due"),
         (promoter::statement(None, &Floors::default()), "deliveries_head"),
@@ -153,10 +153,10 @@ pub fn floors(store: &Store) -> Option<serde_json::Value> {
     store.inner().floors.to_json()
 }
 
-/// The floor at which its scans of the leases begin.
+/// The floor at which its scans of the claims begin.
 #[must_use]
-pub fn lease_floor(store: &Store) -> i64 {
-    store.inner().lease_scanner.floor()
+pub fn claim_floor(store: &Store) -> i64 {
+    store.inner().expiry_scanner.floor()
 }
 
 /// The floor at which its promoter begins.

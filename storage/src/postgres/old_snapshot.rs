@@ -112,7 +112,7 @@ async fn full_scan(inner: &Inner) -> Result<bool, PgError> {
     let (rows, _) = first_waiting(inner, &inner.loads.targets(), None).await?;
     let targets: Vec<_> = rows.iter().map(|row| row.target.clone()).collect();
     inner.floors.lower(rows);
-    if inner.ports.outbox.is_none() {
+    if inner.ports.publisher.is_none() {
         inner.signals.notify_due(targets, None);
     }
 

@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 
 use super::accept::WriteQueue;
 use super::backlog::CounterShards;
-use super::claim::LeaseScanner;
+use super::broker_publisher::BrokerPublisher;
+use super::claim::ExpiryScanner;
 use super::connector::Connector;
 use super::flow_index::FlowIndex;
 use super::inner::Inner;
 use super::load::LoadTracker;
 use super::metrics::Metrics;
-use super::outbox_port::Outbox;
 use super::pool::Pool;
 use super::pool_handle::PoolHandle;
 use super::queue_reader::LaterRetries;
@@ -64,7 +64,7 @@ pub struct Ports {
     /// Decides which messages may start immediately.
     pub slots: Arc<dyn DeliverySlots>,
     /// The publisher, if a broker carries the messages. Then messages are not claimed on insert.
-    pub outbox: Option<Arc<dyn Outbox>>,
+    pub publisher: Option<Arc<dyn BrokerPublisher>>,
     /// The control state, which decides whether the message of a saga may be delivered. Without it, all may.
     pub control: Option<Arc<dyn ControlReader>>,
     /// Metrics of the database.
@@ -120,7 +120,7 @@ impl Options {
             schedulers: Schedulers::new(Arc::clone(&ports.slots)),
             flow_index: FlowIndex::default(),
             later_retries: LaterRetries::default(),
-            lease_scanner: LeaseScanner::default(),
+            expiry_scanner: ExpiryScanner::default(),
             retention: retention::Progress::default(),
             connector,
             options: self,

@@ -1,6 +1,6 @@
 //! Claims by the plans of the [schedulers](crate::schedulers), and keeps each tenant within its limit.
 //!
-//! A claim for a limited target takes that target's advisory lock, counts the leases, and then plans. The
+//! A claim for a limited target takes that target's advisory lock, counts its claims, and then plans. The
 //! lock lasts until the commit, so the count is exact across nodes.
 
 use std::collections::HashMap;
@@ -28,9 +28,9 @@ pub(super) const PICK_SHARES: &str = include_str!("sql/pick_shares.sql");
 const LOCK_TARGETS: &str = "SELECT set_config('idle_in_transaction_session_timeout', '2s', true), \
      pg_advisory_xact_lock(4855, hashtext(t.target)) FROM unnest($1::text[]) AS t(target)";
 
-/// `$2` is the floor of the leases. The order keeps the planner from a bitmap scan, which would visit the
+/// `$2` is the floor of the claims. The order keeps the planner from a bitmap scan, which would visit the
 /// rows of settled messages again and again.
-pub(super) const COUNT_LEASES: &str = "SELECT l.target, l.flow, count(*) AS count FROM (SELECT d.target, d.flow FROM deliveries d \
+pub(super) const COUNT_CLAIMS: &str = "SELECT l.target, l.flow, count(*) AS count FROM (SELECT d.target, d.flow FROM deliveries d \
       WHERE d.owner IS NOT NULL AND d.lease_end > '-infinity' AND d.lease_end > hub_time($2) AND d.target = ANY ($1::text[]) \
       ORDER BY d.lease_end) AS l GROUP BY l.target, l.flow";
 
@@ -61,7 +61,7 @@ pub(super) struct PlannedTarget<'a> {
     rules: FlowRules,
     as_of: Version,
     /// Empty unless the plan depends on them.
-    leases: FlowCounts,
+    claim_counts: FlowCounts,
     plan: Plan,
     /// What the claim has found, once it is committed.
     results: Vec<ShareResult>,
@@ -75,7 +75,7 @@ impl<'a> PlannedTarget<'a> {
             as_of: inner.schedulers.with(&want.target, |scheduler| scheduler.version()),
             want,
             rules,
-            leases: FlowCounts::default(),
+            claim_counts: FlowCounts::default(),
             plan: Plan::default(),
             results: Vec::new(),
         }
@@ -86,12 +86,15 @@ impl<'a> PlannedTarget<'a> {
         // Without progress, another claim would only meet the same locked rows.
         let has_progress = results.iter().any(|result| result.granted.count > 0 || result.next.is_none());
         let (inner, target, rules) = (self.inner, self.want.target.clone(), self.rules.clone());
-        let mut leases = std::mem::take(&mut self.leases);
-        results.iter().for_each(|result| leases.add(result.granted.flow, result.granted.count.into()));
+        let mut claim_counts = std::mem::take(&mut self.claim_counts);
+        results.iter().for_each(|result| claim_counts.add(result.granted.flow, result.granted.count.into()));
 
         self.results = results;
         drop(self);
-        if has_progress && rules.is_restrictive() && inner.schedulers.has_eligible(&target, &rules, &leases) {
+        if has_progress
+            && rules.is_restrictive()
+            && inner.schedulers.has_eligible(&target, &rules, &claim_counts)
+        {
             inner.signals.notify_due([target], None);
         }
     }
@@ -126,7 +129,11 @@ pub(super) async fn claim_shares(
                 if is_cut {
                     break;
                 }
-                requests.push(RowClaimRequest { id: head.id, lease: want.lease, max_bytes: u64::MAX });
+                requests.push(RowClaimRequest {
+                    id: head.id,
+                    claim_duration: want.claim_duration,
+                    max_bytes: u64::MAX,
+                });
                 left.max_bytes = left.max_bytes.saturating_sub(*bytes);
                 count += 1;
             }
@@ -159,17 +166,17 @@ async fn plan(
     let counted = if owner == NodeId::CONSUMER { names(&|_| true) } else { limited.clone() };
 
     lock_targets(transaction, limited).await?;
-    let mut leases = count_leases(transaction, &counted).await?;
+    let mut claim_counts = count_claims(transaction, &counted).await?;
 
     for target in targets {
         let FreeSlots { target: name, count, .. } = &target.want;
-        target.leases = leases.remove(name).unwrap_or_default();
+        target.claim_counts = claim_counts.remove(name).unwrap_or_default();
         target.plan = target.inner.schedulers.plan(
             target.request,
             (name, *count),
             owner,
             &target.rules,
-            &target.leases,
+            &target.claim_counts,
         );
     }
     Ok(())
@@ -187,27 +194,27 @@ async fn lock_targets(
     transaction.fetch(sqlx::query(LOCK_TARGETS).bind(array(&targets, ServiceName::as_str))).await.map(drop)
 }
 
-async fn count_leases(
+async fn count_claims(
     transaction: &mut ClaimTransaction<'_>,
     targets: &[ServiceName],
 ) -> Result<HashMap<ServiceName, FlowCounts>, PgError> {
-    let mut leases = HashMap::<_, FlowCounts>::new();
+    let mut claim_counts = HashMap::<_, FlowCounts>::new();
     if targets.is_empty() {
-        return Ok(leases);
+        return Ok(claim_counts);
     }
 
-    let floor = transaction.inner.lease_scanner.floor();
-    let query = sqlx::query(COUNT_LEASES).bind(array(targets, ServiceName::as_str)).bind(floor);
+    let floor = transaction.inner.expiry_scanner.floor();
+    let query = sqlx::query(COUNT_CLAIMS).bind(array(targets, ServiceName::as_str)).bind(floor);
     for row in &transaction.fetch(query).await? {
-        let counts = leases.entry(row::service(row, "target")?).or_default();
+        let counts = claim_counts.entry(row::service(row, "target")?).or_default();
         counts.add(row::flow(row, "flow")?, row::sum(row, "count")?);
     }
-    Ok(leases)
+    Ok(claim_counts)
 }
 
-/// Counts the leases of a target outside a claim.
-pub(super) async fn read_leases(inner: &Inner, target: &ServiceName) -> Result<FlowCounts, PgError> {
-    let query = || sqlx::query(COUNT_LEASES).bind([target.as_str()]).bind(inner.lease_scanner.floor());
+/// Counts the claims of a target, without taking its lock.
+pub(super) async fn read_claim_counts(inner: &Inner, target: &ServiceName) -> Result<FlowCounts, PgError> {
+    let query = || sqlx::query(COUNT_CLAIMS).bind([target.as_str()]).bind(inner.expiry_scanner.floor());
     let rows = inner.reads.read("counting leases", inner.default_deadline(), query).await?;
     rows.iter().map(|row| Ok((row::flow(row, "flow")?, row::sum(row, "count")?))).collect()
 }
@@ -263,19 +270,22 @@ pub(super) async fn claim_untried(
     let rules = inner.flow_rules(&want.target);
     let found = find_untried(inner, &want.target, paused_tenant, &rules, deadline).await;
     let Some((id, flow)) = found.map_err(PgError::into_read_error)? else { return Ok(None) };
-    claim::expire_leases(inner, deadline).await.map_err(PgError::into_read_error)?;
+    claim::expire_claims(inner, deadline).await.map_err(PgError::into_read_error)?;
 
     let mut transaction = ClaimTransaction::begin(inner, inner.ports.node, deadline).await?;
     let claimed = async {
         if rules.tenant_limit.is_some() {
             lock_targets(&mut transaction, vec![want.target.clone()]).await?;
-            let mut leases = count_leases(&mut transaction, std::slice::from_ref(&want.target)).await?;
-            if HeldBack::new(&rules, &leases.remove(&want.target).unwrap_or_default()).room(flow) == 0 {
+            let mut claim_counts = count_claims(&mut transaction, std::slice::from_ref(&want.target)).await?;
+            if HeldBack::new(&rules, &claim_counts.remove(&want.target).unwrap_or_default()).room(flow) == 0 {
                 return Ok(());
             }
         }
         transaction
-            .claim_by_id(&[RowClaimRequest { id, lease: want.lease, max_bytes: u64::MAX }], u64::MAX)
+            .claim_by_id(
+                &[RowClaimRequest { id, claim_duration: want.claim_duration, max_bytes: u64::MAX }],
+                u64::MAX,
+            )
             .await
     };
     let result = claimed.await;

@@ -25,8 +25,8 @@ const LOCK: &str = "SELECT pg_advisory_xact_lock(4854, 4)";
 /// A request for a promotion. It is dropped when that has ended.
 pub(super) type Request = oneshot::Sender<()>;
 
-pub(super) fn statement(publish_lease: Option<i64>, floors: &Floors) -> String {
-    let publish_lease = publish_lease.map_or_else(|| "NULL".to_owned(), |millis| millis.to_string());
+pub(super) fn statement(publish_grace: Option<i64>, floors: &Floors) -> String {
+    let publish_grace = publish_grace.map_or_else(|| "NULL".to_owned(), |millis| millis.to_string());
     let queue_floors = floors
         .to_json()
         .map_or_else(|| "NULL".to_owned(), |json| format!("'{}'", json.to_string().replace('\'', "''")));
@@ -34,15 +34,15 @@ pub(super) fn statement(publish_lease: Option<i64>, floors: &Floors) -> String {
         include_str!("sql/promote.sql"),
         first_mark = floors.first_mark(),
         max_marks = MAX_MARKS,
-        promote_keys = promote_keys(&publish_lease, &queue_floors)
+        promote_keys = promote_keys(&publish_grace, &queue_floors)
     )
 }
 
 /// The part of a statement that makes the heads. The arguments are SQL expressions.
-pub(super) fn promote_keys(publish_lease: &str, floors: &str) -> String {
+pub(super) fn promote_keys(publish_grace: &str, floors: &str) -> String {
     format!(
         include_str!("sql/promote_keys.sql"),
-        publish_lease = publish_lease,
+        publish_grace = publish_grace,
         above_floor = above_floor(floors, "t.target")
     )
 }
@@ -81,7 +81,7 @@ pub(super) async fn run(inner: &Inner, mut requests: mpsc::UnboundedReceiver<Req
 
 /// Returns whether marks may be left.
 async fn promote_marked(inner: &Inner) -> Result<bool, PgError> {
-    let query = format!("{LOCK};\n{}", statement(dispatch::publish_lease(inner), &inner.floors));
+    let query = format!("{LOCK};\n{}", statement(dispatch::publish_grace(inner), &inner.floors));
     let deadline = inner.default_deadline();
     let guard = inner.work.acquire(deadline).await?;
     let rows = guard.finish_with_script("promoting the heads of ordering keys", &query).await?;

@@ -19,14 +19,14 @@ use crate::throttle::throttle_delay;
 
 /// Interval between reads of the backlogs.
 const BACKLOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between searches for due messages and expired leases, extended by up to the same time. They find
+/// Interval between searches for due messages and expired claims, extended by up to the same time. They find
 /// only the messages of nodes that had no slot for them or died; this node's own need no search.
 const DUE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between runs of the upkeep, which creates partitions and folds counters, extended by up to the
 /// same time.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
 /// Time limit for releasing unused claims, the backoff before a retry, and the limit when the node stops. If
-/// all fail, the leases expire by themselves.
+/// all fail, the claims expire by themselves.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const RELEASE_BACKOFF: Duration = Duration::from_millis(500);
 const SHUTDOWN_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -61,7 +61,7 @@ impl Service {
                 poll_due(&inner),
                 list_flows(&inner),
                 flow_index::run(&inner),
-                inner.lease_scanner.freezes.run(),
+                inner.expiry_scanner.freezes.run(),
                 promoter::run(&inner, promotion_requests),
                 run_maintenance(&inner),
                 old_snapshot::run(&inner),
@@ -117,10 +117,10 @@ async fn poll_due(inner: &Inner) {
     loop {
         sleep_with_jitter(inner, min_delay).await;
         let started = inner.ports.clock.instant();
-        let seen = match &inner.ports.outbox {
+        let seen = match &inner.ports.publisher {
             // The broker delivers due messages.
-            Some(_) => claim::expire_leases(inner, inner.default_deadline()).await.map(drop),
-            None => claim::due(inner, claim::LeaseFilter::All, inner.default_deadline())
+            Some(_) => claim::expire_claims(inner, inner.default_deadline()).await.map(drop),
+            None => claim::due(inner, claim::ClaimFilter::All, inner.default_deadline())
                 .await
                 .map(|(due, later)| inner.signals.notify_due(due, later)),
         };
@@ -191,7 +191,7 @@ impl Drop for ReleaseGuard<'_> {
     }
 }
 
-/// Releases claims that will not be used, so that their messages need not wait for the leases to expire.
+/// Releases claims that will not be used, so that their messages need not wait until they expire.
 async fn release_unused_claims(inner: &Inner) {
     loop {
         let mut releasing = ReleaseGuard { inner, claims: inner.signals.next_unused().await };

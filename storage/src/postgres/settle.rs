@@ -15,12 +15,12 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use uuid::Uuid;
 
+use super::broker_publisher::DeadLetterNotice;
 use super::dispatch::{self, QueuedMessage};
 use super::error::PgError;
 use super::floors::QueuePosition;
 use super::inner::Inner;
 use super::load::Load;
-use super::outbox_port::DeadLetterNotice;
 use super::signals::UnusedClaim;
 use super::tables::attempts::{self, AttemptRow};
 use super::tables::{PgQuery, array};
@@ -128,7 +128,7 @@ fn finish_query(inner: &Inner, settlements: &[&Settlement], shard: i64, charset:
             final_state(&settlement.outcome).and_then(|(_, reason)| reason)
         }));
     attempts::bind(query, &attempt_rows(settlements, charset))
-        .bind(dispatch::publish_lease(inner))
+        .bind(dispatch::publish_grace(inner))
         .bind(inner.floors.to_json())
 }
 
@@ -278,7 +278,7 @@ fn on_requeued(inner: &Inner, rows: &[PgRow]) -> Result<(), PgError> {
     notify_limited(inner, rows)
 }
 
-/// Signals the limited targets of messages whose leases have ended: their tenants have room again.
+/// Signals the limited targets of messages whose claims have ended: their tenants have room again.
 fn notify_limited(inner: &Inner, rows: &[PgRow]) -> Result<(), PgError> {
     let mut targets =
         rows.iter().map(|row| row::service(row, "target")).collect::<Result<BTreeSet<_>, _>>()?;
@@ -295,11 +295,11 @@ fn notify_limited(inner: &Inner, rows: &[PgRow]) -> Result<(), PgError> {
 
 /// Tells the broker of the dead letters that consumers have made. Those of nodes pass through its own queue.
 fn publish_consumer_dead_letters(inner: &Inner, rows: &[PgRow]) -> Result<(), PgError> {
-    let Some(outbox) = &inner.ports.outbox else { return Ok(()) };
+    let Some(publisher) = &inner.ports.publisher else { return Ok(()) };
     for row in rows {
         if row::node(row, "owner")? == NodeId::CONSUMER && row::get::<Option<&str>>(row, "reason")?.is_some()
         {
-            outbox.publish_dead_letters(vec![DeadLetterNotice {
+            publisher.publish_dead_letters(vec![DeadLetterNotice {
                 id: row::message_id(row, "id")?,
                 target: row::service(row, "target")?,
                 reason: row::parsed(row, "reason")?,

@@ -299,8 +299,8 @@ impl MessageStore for Store {
         self.inner.count_due(target).await
     }
 
-    async fn count_leases(&self, target: &ServiceName) -> Result<FlowCounts, StoreError> {
-        planned_claim::read_leases(&self.inner, target).await.map_err(PgError::into_read_error)
+    async fn count_claims(&self, target: &ServiceName) -> Result<FlowCounts, StoreError> {
+        planned_claim::read_claim_counts(&self.inner, target).await.map_err(PgError::into_read_error)
     }
 
     async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError> {
@@ -365,10 +365,10 @@ impl DeliveryQueue for Store {
         &self,
         target: &ServiceName,
         paused_tenant: Option<TenantKey>,
-        lease: Duration,
+        claim_duration: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
-        let want = FreeSlots::new(target.clone(), 1, lease);
+        let want = FreeSlots::new(target.clone(), 1, claim_duration);
         planned_claim::claim_untried(&self.inner, want, paused_tenant, deadline).await
     }
 
@@ -377,7 +377,7 @@ impl DeliveryQueue for Store {
     }
 
     async fn due(&self) -> Result<(Vec<ServiceName>, Option<Timestamp>), StoreError> {
-        claim::due(&self.inner, claim::LeaseFilter::All, self.inner.default_deadline())
+        claim::due(&self.inner, claim::ClaimFilter::All, self.inner.default_deadline())
             .await
             .map_err(PgError::into_read_error)
     }

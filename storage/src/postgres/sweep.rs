@@ -9,10 +9,10 @@ use hub_core::message::DeadReason;
 use hub_core::port::{StoreError, SweepReport};
 use sqlx::postgres::PgRow;
 
+use super::broker_publisher::DeadLetterNotice;
 use super::claim;
 use super::error::PgError;
 use super::inner::Inner;
-use super::outbox_port::DeadLetterNotice;
 use super::retention::{prune, reclaim_partitions};
 use super::{key_locks, promoter, row};
 
@@ -55,7 +55,7 @@ async fn run(
 ) -> Result<SweepReport, PgError> {
     let pool = &inner.work;
     let max_rows = i64::from(limit);
-    claim::expire_leases(inner, deadline).await?;
+    claim::expire_claims(inner, deadline).await?;
     let locks = key_locks::expire(inner, max_rows, deadline).await?;
     let (expired, dead) = expire_messages(inner, registered, max_rows, deadline).await?;
     let dead_lettered = dead.iter().map(|(_, _, count)| count).sum();
@@ -113,8 +113,8 @@ async fn expire_messages(
     for DeadLetterNotice { target, reason, .. } in &notices {
         *dead.entry((target.clone(), *reason)).or_default() += 1;
     }
-    if let Some(outbox) = inner.ports.outbox.as_ref().filter(|_| !notices.is_empty()) {
-        outbox.publish_dead_letters(notices);
+    if let Some(publisher) = inner.ports.publisher.as_ref().filter(|_| !notices.is_empty()) {
+        publisher.publish_dead_letters(notices);
     }
     Ok((expired, dead.into_iter().map(|((target, reason), count)| (target, reason, count)).collect()))
 }

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::error::PgError;
 use super::inner::Inner;
 use super::row;
-use crate::rabbitmq::PUBLISH_LEASE;
+use crate::rabbitmq::PUBLISH_GRACE;
 
 /// Marks messages as not being published by any node, and returns those that exist.
 pub(super) const PARK: &str = "UPDATE deliveries SET publish_after = NULL \
@@ -34,7 +34,7 @@ impl Unpublished {
     pub(super) fn add(&self, id: MessageId, target: &ServiceName, now: Instant) {
         let mut rows = self.rows.lock();
         if rows.len() < MAX_TRACKED {
-            rows.insert(id.0, (target.clone(), now + PUBLISH_LEASE));
+            rows.insert(id.0, (target.clone(), now + PUBLISH_GRACE));
         }
         drop(rows);
         self.notify.notify_one();

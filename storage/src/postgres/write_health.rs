@@ -69,7 +69,7 @@ impl Outage {
         if stopped {
             self.since.get_or_insert(now);
         } else if let Some(since) = self.since.take() {
-            // With a slow standby, short outages are frequent. If each brought the full grace, no lease would
+            // With a slow standby, short outages are frequent. If each brought the full grace, no claim would
             // ever end.
             let grace = now.saturating_duration_since(since).min(OUTAGE_GRACE_PERIOD);
             self.grace_until = self.grace_until.max(Some(now + grace));
@@ -82,7 +82,7 @@ impl Outage {
 }
 
 impl State {
-    /// Records whether the server can write anything at all. If it refuses only some writes, leases must
+    /// Records whether the server can write anything at all. If it refuses only some writes, claims must
     /// still end.
     fn update_outage(&mut self, now: Instant) {
         let is_full = |failure: &WriteFailure| {

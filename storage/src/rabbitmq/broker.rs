@@ -14,10 +14,10 @@ use super::flow_control::FlowControl;
 use super::health::Health;
 use super::metrics::Metrics;
 use super::options::{Options, Ports};
-use super::outbox_store::PUBLISH_LEASE;
 use super::prefetch::{AckTag, PrefetchBuffers};
+use super::row_store::PUBLISH_GRACE;
 use super::signals::Signals;
-use crate::postgres::{DeadLetterNotice, Outbox, Outgoing};
+use crate::postgres::{BrokerPublisher, DeadLetterNotice, Outgoing};
 
 /// An envelope that cannot be published within this time is left to the sweeper of any node.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -89,7 +89,7 @@ impl Shared {
         }
     }
 
-    /// Publishes messages whose rows this node has leased for publishing without asking flow control for
+    /// Publishes messages whose rows this node has reserved for publishing without asking flow control for
     /// each.
     pub(super) fn publish_unreserved(&self, messages: Vec<Outgoing>) {
         for message in &messages {
@@ -206,9 +206,9 @@ impl PublisherHandle {
     }
 }
 
-impl Outbox for PublisherHandle {
+impl BrokerPublisher for PublisherHandle {
     fn reserve(&self, target: &ServiceName) -> Option<Duration> {
-        (!self.0.is_bypassed(target) && self.0.flow_control.try_reserve(target)).then_some(PUBLISH_LEASE)
+        (!self.0.is_bypassed(target) && self.0.flow_control.try_reserve(target)).then_some(PUBLISH_GRACE)
     }
 
     fn cancel_reservation(&self, target: &ServiceName) {

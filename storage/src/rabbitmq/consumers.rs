@@ -17,10 +17,10 @@ use super::broker::Shared;
 use super::channels::{ConsumerChannels, ConsumerEvent, StartedConsumer, consume};
 use super::envelope::{MessageBatch, decode};
 use super::error::Error;
-use super::outbox_store::OutboxStore;
 use super::prefetch::{AckTag, BufferKey, Evicted};
 use super::queue_name::QueueKind;
 use super::queue_probe::is_probe;
+use super::row_store::RowStore;
 use super::topology::Topology;
 
 /// How often to park messages that the dispatcher does not want.
@@ -31,7 +31,7 @@ const MAX_ACK_BATCH: usize = 500;
 /// Consumes queues, over one connection at a time.
 pub(super) struct Consumers {
     pub(super) shared: Arc<Shared>,
-    pub(super) rows: Arc<dyn OutboxStore>,
+    pub(super) rows: Arc<dyn RowStore>,
     pub(super) acks: mpsc::UnboundedReceiver<AckTag>,
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use hub_core::id::ServiceName;
 
 use super::broker::Shared;
-use super::outbox_store::OutboxStore;
 use super::queue_name::QueueKind;
+use super::row_store::RowStore;
 use crate::throttle::throttle_delay;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ impl Shared {
 }
 
 /// Tells the dispatcher about due messages that the broker does not bring. Never returns.
-pub(super) async fn watch(shared: &Shared, rows: &dyn OutboxStore) {
+pub(super) async fn watch(shared: &Shared, rows: &dyn RowStore) {
     let mut interval = POLL_INTERVAL;
     loop {
         tokio::time::sleep(interval).await;

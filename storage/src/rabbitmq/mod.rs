@@ -1,7 +1,7 @@
 //! RabbitMQ as the delivery queue in front of a store that keeps the rows.
 //!
-//! The row is the outbox. The broker carries only ids and routing data, and its copy can be made again at any
-//! time. A message takes this path: the store writes its row, and this node leases it for publishing
+//! The row is authoritative. The broker carries only ids and routing data, and its copy can be made again at
+//! any time. A message takes this path: the store writes its row, and this node reserves it for publishing
 //! ([`PublisherHandle`]); `publisher` sends it to the queue of its target and waits for the broker's
 //! confirmation, while `flow_control` limits the number of each target's messages in the broker; `consumers`
 //! take it off the queue and put it in a buffer (`prefetch`); the dispatcher asks [`Queue`] for it, which
@@ -31,13 +31,13 @@ mod health;
 pub mod internals;
 mod metrics;
 mod options;
-mod outbox_store;
 mod parking;
 mod prefetch;
 mod publisher;
 mod queue;
 mod queue_name;
 mod queue_probe;
+mod row_store;
 mod sender;
 mod server_version;
 mod service;
@@ -50,7 +50,7 @@ pub use broker::{Broker, BrokerStatus, PublisherHandle};
 pub use declarer::QueueDepth;
 pub use error::Error;
 pub use options::{BuildError, Options, Ports};
-pub use outbox_store::{OutboxStore, PUBLISH_LEASE, PendingPublishes, RowClaimRequest};
 pub use queue::Queue;
 pub use queue_name::{Prefix, PrefixError, QueueKind};
+pub use row_store::{PUBLISH_GRACE, PendingPublishes, RowClaimRequest, RowStore};
 pub use service::Service;

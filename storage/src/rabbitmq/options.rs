@@ -12,9 +12,9 @@ use url::{Host, Url};
 use super::broker::Broker;
 use super::error::Error;
 use super::metrics::Metrics;
-use super::outbox_store::OutboxStore;
 use super::queue::Queue;
 use super::queue_name::Prefix;
+use super::row_store::RowStore;
 use super::service::Service;
 use crate::ServerUrl;
 
@@ -121,10 +121,10 @@ pub enum BuildError {
 }
 
 impl Broker {
-    /// Creates the queue for a store that was built with this broker as its outbox, and the service that must
-    /// run for it.
+    /// Creates the queue for a store that was built with this broker as its publisher, and the service that
+    /// must run for it.
     #[must_use]
-    pub fn attach(self, rows: Arc<dyn OutboxStore>, store: Arc<dyn DeliveryQueue>) -> (Service, Queue) {
+    pub fn attach(self, rows: Arc<dyn RowStore>, store: Arc<dyn DeliveryQueue>) -> (Service, Queue) {
         let (shared, receivers) = self.into_parts();
         let queue = Queue::new(Arc::clone(&shared), Arc::clone(&rows), Arc::clone(&store));
         (Service::new(shared, receivers, rows, store), queue)

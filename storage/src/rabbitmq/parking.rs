@@ -9,7 +9,7 @@ use hub_core::id::{MessageId, ServiceName};
 use super::broker::Shared;
 use super::cancel_safe::CancelSafeOp;
 use super::envelope::MessageBatch;
-use super::outbox_store::OutboxStore;
+use super::row_store::RowStore;
 
 /// Maximum rows parked in one step.
 const MAX_BATCH_SIZE: usize = 500;
@@ -19,14 +19,14 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// The rows to park. They outlive the connection over which they were refused.
 pub(super) struct Parker {
     shared: Arc<Shared>,
-    rows: Arc<dyn OutboxStore>,
+    rows: Arc<dyn RowStore>,
     rejected: Vec<(ServiceName, MessageId)>,
     /// Returns the rows that could not be parked.
     operation: CancelSafeOp<Vec<(ServiceName, MessageId)>>,
 }
 
 impl Parker {
-    pub(super) fn new(shared: Arc<Shared>, rows: Arc<dyn OutboxStore>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, rows: Arc<dyn RowStore>) -> Self {
         Self { shared, rows, rejected: Vec::new(), operation: CancelSafeOp::default() }
     }
 

@@ -14,15 +14,15 @@ use hub_core::port::{Claimed, DeliveryQueue, FreeSlots, QueueSignal, StoreError}
 use hub_core::time::Timestamp;
 
 use super::broker::Shared;
-use super::outbox_store::{OutboxStore, RowClaimRequest};
 use super::prefetch::{AckTag, BufferKey};
+use super::row_store::{RowClaimRequest, RowStore};
 use crate::postgres::DeadLetterNotice;
 
 /// The queue; cheap to clone. It needs its [`Service`](super::Service) to run.
 #[derive(Clone)]
 pub struct Queue {
     shared: Arc<Shared>,
-    rows: Arc<dyn OutboxStore>,
+    rows: Arc<dyn RowStore>,
     store: Arc<dyn DeliveryQueue>,
 }
 
@@ -40,11 +40,7 @@ struct TakenMessage {
 }
 
 impl Queue {
-    pub(super) fn new(
-        shared: Arc<Shared>,
-        rows: Arc<dyn OutboxStore>,
-        store: Arc<dyn DeliveryQueue>,
-    ) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, rows: Arc<dyn RowStore>, store: Arc<dyn DeliveryQueue>) -> Self {
         Self { shared, rows, store }
     }
 
@@ -64,7 +60,11 @@ impl Queue {
                 self.shared.refill.notify_one();
             }
             for (key, tag) in found {
-                wanted.push(RowClaimRequest { id: key.id, lease: want.lease, max_bytes: want.max_bytes });
+                wanted.push(RowClaimRequest {
+                    id: key.id,
+                    claim_duration: want.claim_duration,
+                    max_bytes: want.max_bytes,
+                });
                 taken.insert(key.id, TakenMessage { target: want.target.clone(), tag, key });
             }
         }
@@ -188,10 +188,10 @@ impl DeliveryQueue for Queue {
         &self,
         target: &ServiceName,
         paused_tenant: Option<TenantKey>,
-        lease: Duration,
+        claim_duration: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
-        let claimed = self.store.claim_untried(target, paused_tenant, lease, deadline).await?;
+        let claimed = self.store.claim_untried(target, paused_tenant, claim_duration, deadline).await?;
         if let Some(one) = &claimed {
             self.mark_claimed_in_store(one);
         }

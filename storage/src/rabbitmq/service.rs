@@ -17,9 +17,9 @@ use super::connection;
 use super::consumers::Consumers;
 use super::error::{Error, chain};
 use super::fallback;
-use super::outbox_store::OutboxStore;
 use super::parking::Parker;
 use super::publisher::Publisher;
+use super::row_store::RowStore;
 use super::sweeper::{EmptyReports, Sweeper};
 use super::topology::Topology;
 
@@ -52,7 +52,7 @@ impl Service {
     pub(super) fn new(
         shared: Arc<Shared>,
         receivers: Receivers,
-        rows: Arc<dyn OutboxStore>,
+        rows: Arc<dyn RowStore>,
         store: Arc<dyn DeliveryQueue>,
     ) -> Self {
         let Receivers { envelopes, dead_letters, acks } = receivers;

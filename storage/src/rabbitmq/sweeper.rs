@@ -14,8 +14,8 @@ use super::broker::Shared;
 use super::cancel_safe::CancelSafeOp;
 use super::declarer::QueueDepth;
 use super::error::Error;
-use super::outbox_store::{OutboxStore, PendingPublishes};
 use super::queue_name::QueueKind;
+use super::row_store::{PendingPublishes, RowStore};
 use super::topology::Topology;
 
 /// Maximum time between two full checks, before jitter.
@@ -37,7 +37,7 @@ const EMPTY_REPORT_TTL: Duration = Duration::from_secs(10);
 /// Searches for rows to publish, over one connection at a time.
 pub(super) struct Sweeper {
     pub(super) shared: Arc<Shared>,
-    pub(super) rows: Arc<dyn OutboxStore>,
+    pub(super) rows: Arc<dyn RowStore>,
     /// Publishes everything that it takes from the store, even if the connection ends meanwhile; returns the
     /// number of messages.
     pub(super) operation: CancelSafeOp<u32>,
@@ -224,7 +224,7 @@ impl Sweeper {
 /// Publishes parked rows, up to `room`; returns how many.
 async fn publish_parked(
     shared: Arc<Shared>,
-    rows: Arc<dyn OutboxStore>,
+    rows: Arc<dyn RowStore>,
     target: ServiceName,
     capacity: u32,
 ) -> u32 {
@@ -250,7 +250,7 @@ async fn publish_parked(
 /// Publishes overdue rows again; returns how many.
 async fn publish_overdue(
     shared: Arc<Shared>,
-    rows: Arc<dyn OutboxStore>,
+    rows: Arc<dyn RowStore>,
     target: ServiceName,
     limit: u32,
 ) -> u32 {

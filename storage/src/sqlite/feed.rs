@@ -158,7 +158,7 @@ impl Feed {
 
     /// Publishes the effects of a batch. Call this once the batch is applied.
     pub(super) fn publish(&self, mut effects: Effects) {
-        self.flows.on_applied(effects.flows, effects.leases, &mut effects.due);
+        self.flows.on_applied(effects.flows, effects.claim_counts, &mut effects.due);
         if let Some(listener) = self.listener.get() {
             effects.due.iter().for_each(|target| listener.on_due(target));
             listener.on_ended(&effects.ended);
@@ -281,7 +281,7 @@ impl Feed {
         }
     }
 
-    /// Waits for claims to release, so that their messages need not wait for the end of the leases. For a
+    /// Waits for claims to release, so that their messages need not wait until they expire. For a
     /// single consumer.
     pub(super) async fn unused(&self) -> Vec<Claim> {
         loop {
@@ -349,7 +349,7 @@ impl Feed {
         {
             return;
         }
-        let Some(lease) = self.slots.try_reserve(&message.target, message.bytes()) else { return };
+        let Some(claim_duration) = self.slots.try_reserve(&message.target, message.bytes()) else { return };
 
         let reservation = Reservation { term, target: message.target.clone(), holds_slot: true };
         self.state.lock().reserved.insert(message.id, reservation);
@@ -358,7 +358,7 @@ impl Feed {
             owner: self.node,
             term,
             attempt: 1,
-            lease_end: now.plus(lease),
+            lease_end: now.plus(claim_duration),
         });
     }
 }

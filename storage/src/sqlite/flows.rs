@@ -31,21 +31,21 @@ pub(super) struct Flows {
     pub(super) schedulers: Schedulers,
     slots: Arc<dyn DeliverySlots>,
     /// A copy of the state machine's counts. It lacks a target until an entry has claimed for it.
-    leases: Mutex<HashMap<ServiceName, Arc<FlowCounts>>>,
+    claim_counts: Mutex<HashMap<ServiceName, Arc<FlowCounts>>>,
 }
 
 impl Flows {
     pub(super) fn new(slots: Arc<dyn DeliverySlots>) -> Self {
-        Self { schedulers: Schedulers::new(Arc::clone(&slots)), slots, leases: Mutex::default() }
+        Self { schedulers: Schedulers::new(Arc::clone(&slots)), slots, claim_counts: Mutex::default() }
     }
 
-    fn leases(&self, target: &ServiceName) -> Arc<FlowCounts> {
-        self.leases.lock().get(target).cloned().unwrap_or_default()
+    fn claim_counts(&self, target: &ServiceName) -> Arc<FlowCounts> {
+        self.claim_counts.lock().get(target).cloned().unwrap_or_default()
     }
 
     /// Call this when the state machine was replaced.
-    pub(super) fn forget_leases(&self) {
-        self.leases.lock().clear();
+    pub(super) fn forget_claim_counts(&self) {
+        self.claim_counts.lock().clear();
     }
 
     /// Takes the effects of a batch. Adds to `due` the targets that have got room for a flow which a claim
@@ -53,11 +53,12 @@ impl Flows {
     pub(super) fn on_applied(
         &self,
         events: Vec<(ServiceName, FlowEvent)>,
-        leases: Vec<(ServiceName, FlowCounts)>,
+        claim_counts: Vec<(ServiceName, FlowCounts)>,
         due: &mut BTreeSet<ServiceName>,
     ) {
-        let leases: Vec<_> = leases.into_iter().map(|(target, counts)| (target, Arc::new(counts))).collect();
-        self.leases.lock().extend(leases.iter().cloned());
+        let claim_counts: Vec<_> =
+            claim_counts.into_iter().map(|(target, counts)| (target, Arc::new(counts))).collect();
+        self.claim_counts.lock().extend(claim_counts.iter().cloned());
 
         for (target, event) in events {
             self.schedulers.with(&target, |scheduler| match event {
@@ -69,9 +70,9 @@ impl Flows {
             });
         }
 
-        for (target, leases) in leases {
+        for (target, claim_counts) in claim_counts {
             let rules = self.slots.flow_rules(&target);
-            if rules.is_restrictive() && self.schedulers.has_eligible(&target, &rules, &leases) {
+            if rules.is_restrictive() && self.schedulers.has_eligible(&target, &rules, &claim_counts) {
                 due.insert(target);
             }
         }
@@ -80,7 +81,7 @@ impl Flows {
     /// Whether all due messages of the target belong to paused or limited tenants.
     pub(super) fn is_held_back(&self, target: &ServiceName) -> bool {
         let rules = self.slots.flow_rules(target);
-        rules.is_restrictive() && self.schedulers.is_held_back(target, &rules, &self.leases(target))
+        rules.is_restrictive() && self.schedulers.is_held_back(target, &rules, &self.claim_counts(target))
     }
 
     pub(super) fn probe_search(&self, target: &ServiceName, paused_tenant: Option<TenantKey>) -> ProbeSearch {
@@ -88,7 +89,7 @@ impl Flows {
             target,
             paused_tenant,
             &self.slots.flow_rules(target),
-            &self.leases(target),
+            &self.claim_counts(target),
         )
     }
 
@@ -120,8 +121,8 @@ impl Flows {
 
     fn plan(&self, request: RequestId, target: &ServiceName, count: u32, owner: NodeId) -> Option<Plan> {
         let rules = self.slots.flow_rules(target);
-        self.schedulers
-            .needs_plan(target, &rules)
-            .then(|| self.schedulers.plan(request, (target, count), owner, &rules, &self.leases(target)))
+        self.schedulers.needs_plan(target, &rules).then(|| {
+            self.schedulers.plan(request, (target, count), owner, &rules, &self.claim_counts(target))
+        })
     }
 }

@@ -121,7 +121,7 @@ impl SqliteMachine {
         self.mark = paused.state.mark().clone();
         self.hashes = Vec::from_iter(paused.state.replica_hash());
         self.pin = SharedPin::default();
-        self.feed.flows.forget_leases();
+        self.feed.flows.forget_claim_counts();
         folder.clean()?;
         paused.state.end_step();
         Ok(())

@@ -290,7 +290,7 @@ fn read(row: &SqliteRow, clock: Timestamp) -> Result<DeliveryRow, DbError> {
         attempt: column::get(row, "attempt")?,
         retry_count: 0,
         may_have_arrived: true,
-        lease: None,
+        holder: None,
         error: Some(REBUILT_ERROR.into()),
         bytes: column::unsigned(row, "bytes")?,
         position: None,

@@ -127,7 +127,7 @@ impl Writer {
         let mut connection = database::open_writer(path).await?;
         let (mark, mut machine) = table::machine::read_state(&mut connection).await?;
         recount(&mut connection, &mut machine).await?;
-        machine.leases = table::deliveries::count_leases(&mut connection).await?;
+        machine.claim_counts = table::deliveries::count_claims(&mut connection).await?;
         machine.tags = table::deliveries::count_tags(&mut connection).await?;
         let idempotency = IdempotencyIndex::load(&mut connection).await?;
         let vacuum = Vacuum::new(free_bytes);
@@ -211,8 +211,8 @@ impl Writer {
     }
 
     /// The claimed messages of each flow of a target.
-    pub(super) async fn leases(&self, target: &ServiceName) -> FlowCounts {
-        self.state.lock().await.machine.leases.get(target).cloned().unwrap_or_default()
+    pub(super) async fn claim_counts(&self, target: &ServiceName) -> FlowCounts {
+        self.state.lock().await.machine.claim_counts.get(target).cloned().unwrap_or_default()
     }
 
     /// The target of each of these messages that has an ordering key, if other messages wait for that target.
@@ -289,18 +289,18 @@ impl Writer {
             return Ok(true);
         }
         drop(state);
-        Ok(self.expired_leases(now).await?.0.contains(target))
+        Ok(self.expired_claims(now).await?.0.contains(target))
     }
 
     /// The targets of claims that have expired, and when the next other claim expires. Forces no commit.
-    pub(super) async fn expired_leases(
+    pub(super) async fn expired_claims(
         &self,
         now: Timestamp,
     ) -> Result<(BTreeSet<ServiceName>, Option<Timestamp>), DbError> {
         let during = "looking for expired claims";
         let mut state = self.lock().await?;
         let State { connection, machine, set, .. } = &mut *state;
-        let first = machine.scanner(connection, set).first_lease_end().await?;
+        let first = machine.scanner(connection, set).first_claim_end().await?;
         if first.is_none_or(|first| first > now) {
             return Ok((BTreeSet::new(), first));
         }
@@ -648,7 +648,7 @@ impl PausedWriter {
         let mut connection = database::open_writer(path).await?;
         (state.mark, state.machine) = table::machine::read_state(&mut connection).await?;
         recount(&mut connection, &mut state.machine).await?;
-        state.machine.leases = table::deliveries::count_leases(&mut connection).await?;
+        state.machine.claim_counts = table::deliveries::count_claims(&mut connection).await?;
         state.machine.tags = table::deliveries::count_tags(&mut connection).await?;
         state.idempotency = IdempotencyIndex::load(&mut connection).await?;
         session.vacuum.measure(&mut connection).await?;

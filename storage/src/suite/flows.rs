@@ -93,7 +93,7 @@ async fn keeps_tenants_to_their_limit(harness: &Harness, mode: Mode) -> CaseResu
     let leased = harness.lease_at_least(mode, 6).await?;
     ensure_eq!(tenants(&leased), ["-", "-", "-", "flood", "flood", "small"], "over both senders");
     ensure!(harness.lease_by(mode, 10).await?.is_empty(), "the tenant is at its limit");
-    let leases = harness.store.count_leases(&service("target")?).await?;
+    let leases = harness.store.count_claims(&service("target")?).await?;
     ensure_eq!(leases.of_tenant(TenantKey::new("flood")), 2, "the counted leases");
 
     for one in leased.iter().filter(|one| one.message.tenant() == Some("flood")).take(1) {

@@ -143,8 +143,8 @@ pub(super) async fn a_claim_stops_at_the_bytes_of_each_target_and_at_their_sum(
         [[(1, 1), (1, 0)], [(size + 1, 2), (size, 1)], [(size, 1), (9 * size, 2)]]
     {
         let wants = vec![
-            FreeSlots { target: service("zoo")?, count: 10, lease: LEASE, max_bytes: zoo_bytes },
-            FreeSlots { target: service("ant")?, count: 10, lease: LEASE, max_bytes: ant_bytes },
+            FreeSlots { target: service("zoo")?, count: 10, claim_duration: LEASE, max_bytes: zoo_bytes },
+            FreeSlots { target: service("ant")?, count: 10, claim_duration: LEASE, max_bytes: ant_bytes },
         ];
         let claimed = harness.queue.claim(wants, harness.deadline()).await?;
 

@@ -1,6 +1,6 @@
-//! Bytes of every released version of commands and replies, as they lie in logs. They are only decoded: what
-//! was written once must be readable for ever. `HUB_WRITE_GOLDEN=1` writes the files that are missing; it
-//! never touches one that is there.
+//! Bytes of every released version of commands and replies, as they lie in logs. What was written once must
+//! be readable for ever. `HUB_WRITE_GOLDEN=1` writes the files that are missing; it never touches one that is
+//! there.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -219,9 +219,15 @@ fn commands() -> Vec<(&'static str, Command)> {
     };
     let insert = Insert::new(items, true, limits);
     let want = FreeSlots::new("world".parse().unwrap(), 50, Duration::from_secs(20));
-    let take = Take { target: want.target.clone(), count: 100, max_bytes: 16 << 20, lease: want.lease };
-    let claim_one =
-        ClaimOne { owner: NodeId(300), term: 7, message: id(1), lease: want.lease, tenant_limit: None };
+    let take =
+        Take { target: want.target.clone(), count: 100, max_bytes: 16 << 20, lease: want.claim_duration };
+    let claim_one = ClaimOne {
+        owner: NodeId(300),
+        term: 7,
+        message: id(1),
+        claim_duration: want.claim_duration,
+        tenant_limit: None,
+    };
     let claim = ClaimDue::new(NodeId(300), 7, vec![want], Duration::ZERO);
     let mut limited = ClaimDue { aging_interval: Duration::from_secs(600), ..claim.clone() };
     limited.free_slots[0].max_bytes = 4 << 20;
@@ -318,9 +324,15 @@ fn commands_with_flows() -> [(&'static str, Command); 6] {
         fills: false,
     };
     let want = FreeSlots::new("world".parse().unwrap(), 50, Duration::from_secs(20));
-    let take = Take { target: want.target.clone(), count: 100, max_bytes: 16 << 20, lease: want.lease };
-    let one =
-        ClaimOne { owner: NodeId(300), term: 7, message: id(1), lease: want.lease, tenant_limit: Some(4) };
+    let take =
+        Take { target: want.target.clone(), count: 100, max_bytes: 16 << 20, lease: want.claim_duration };
+    let one = ClaimOne {
+        owner: NodeId(300),
+        term: 7,
+        message: id(1),
+        claim_duration: want.claim_duration,
+        tenant_limit: Some(4),
+    };
     let aging_interval = Duration::from_secs(600);
     let mut claim = ClaimDue::new(NodeId(300), 7, vec![want], aging_interval);
     claim.plans.insert(take.target.clone(), plan.clone());
@@ -462,6 +474,15 @@ fn commands_of_every_release_are_read() {
 fn replies_of_every_release_are_read() {
     for (name, expected) in replies() {
         assert_eq!(Reply::decode(&golden(name)).unwrap(), expected, "{name}");
+    }
+}
+
+#[test]
+fn commands_are_written_as_0_6_writes_them() {
+    // No release writes the first version of the insert.
+    for (name, command) in commands().into_iter().filter(|(name, _)| *name != "insert") {
+        let (_, stored) = Envelope::read(&mut golden(name)).unwrap();
+        assert_eq!(command.encode(), stored, "{name}");
     }
 }
 

@@ -145,7 +145,7 @@ async fn stopped_while_held(harness: &Harness, victim: Victim) -> anyhow::Result
     .await
 }
 
-/// Kills a node while the target holds a probe. The probe's lease must not block the breaker, whether its
+/// Kills a node while the target holds a probe. The probe's grant must not block the breaker, whether its
 /// holder lives or not.
 async fn killed_while_half_open(harness: &mut Harness, victim: Victim) -> anyhow::Result<()> {
     let (place, view) = stopped_while_held(harness, victim).await?;
@@ -154,7 +154,7 @@ async fn killed_while_half_open(harness: &mut Harness, victim: Victim) -> anyhow
     harness.wait_for_breaker(others.clone(), "it moves on", |now| now.epoch > view.epoch).await?;
     let queried = others.clone().next().context("another node")?;
     if victim == Victim::Holder {
-        // Nobody else may probe before the lease ends. Then another node does.
+        // Nobody else may probe before the grant ends. Then another node does.
         let events = harness.wait_for_events(queried, "another probe follows", |events| {
             events.since(view.epoch, "lease_ended") > 0 && events.since(view.epoch, "probe_granted") > 0
         });

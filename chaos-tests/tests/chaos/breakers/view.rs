@@ -37,7 +37,7 @@ pub(super) struct Vote {
     pub(super) stand: String,
 }
 
-/// The probe's lease.
+/// The probe's grant.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Probe {
     pub(super) node_id: u64,

@@ -24,7 +24,7 @@ fn head(minute: i64) -> Head {
 struct Target {
     scheduler: Scheduler,
     rules: FlowRules,
-    leases: FlowCounts,
+    claim_counts: FlowCounts,
     names: HashMap<FlowKey, &'static str>,
 }
 
@@ -57,7 +57,12 @@ impl Target {
     }
 
     fn plan_for(&mut self, request: RequestId, count: u32) -> Plan {
-        self.scheduler.plan(request, count, HeldBack::new(&self.rules, &self.leases), self.leases.clone())
+        self.scheduler.plan(
+            request,
+            count,
+            HeldBack::new(&self.rules, &self.claim_counts),
+            self.claim_counts.clone(),
+        )
     }
 
     /// The shares of a plan that is not carried out.
@@ -80,7 +85,7 @@ impl Target {
     }
 
     fn probes(&mut self, count: usize) -> Vec<&'static str> {
-        let flows = self.scheduler.flows_to_probe(&HeldBack::new(&self.rules, &self.leases), count);
+        let flows = self.scheduler.flows_to_probe(&HeldBack::new(&self.rules, &self.claim_counts), count);
         flows.iter().map(|flow| self.names[flow]).collect()
     }
 }
@@ -88,7 +93,7 @@ impl Target {
 #[test]
 fn places_go_to_the_tenants_with_the_fewest_messages_in_progress() {
     let mut target = Target::with_backlogs(&["shop/a", "shop/b", "shop/c"]);
-    target.leases = FlowCounts::from_iter([(flow("shop/a"), 9), (flow("shop/b"), 2)]);
+    target.claim_counts = FlowCounts::from_iter([(flow("shop/a"), 9), (flow("shop/b"), 2)]);
 
     assert_eq!(target.plan(6), [("shop/c", 4), ("shop/b", 2)]);
 }
@@ -103,7 +108,7 @@ fn more_tenants_give_a_sender_no_more_places() {
 #[test]
 fn an_idle_tenant_of_a_busy_sender_waits_for_other_senders() {
     let mut target = Target::with_backlogs(&["shop/idle", "bank/a"]);
-    target.leases = FlowCounts::from_iter([(flow("shop/busy"), 5), (flow("bank/a"), 2)]);
+    target.claim_counts = FlowCounts::from_iter([(flow("shop/busy"), 5), (flow("bank/a"), 2)]);
 
     assert_eq!(target.plan(3), [("bank/a", 3)]);
 }
@@ -111,7 +116,7 @@ fn an_idle_tenant_of_a_busy_sender_waits_for_other_senders() {
 #[test]
 fn an_idle_tenant_is_found_behind_more_busy_ones_than_there_are_places() {
     let mut target = Target::with_backlogs(&["shop/a", "shop/b", "shop/idle"]);
-    target.leases = FlowCounts::from_iter([(flow("shop/a"), 1), (flow("shop/b"), 1)]);
+    target.claim_counts = FlowCounts::from_iter([(flow("shop/a"), 1), (flow("shop/b"), 1)]);
 
     assert_eq!(target.plan(1), [("shop/idle", 1)]);
 }
@@ -173,7 +178,7 @@ fn listed_flows_share_the_places_that_no_other_wants() {
 fn a_higher_priority_is_served_first_although_its_flow_is_busy() {
     let mut target = Target::with_backlogs(&["shop/low"]);
     (0..3).for_each(|_| target.add_at("shop/high", 1, 0));
-    target.leases.add(flow("shop/high"), 20);
+    target.claim_counts.add(flow("shop/high"), 20);
 
     assert_eq!(target.plan(4), [("shop/high", 3), ("shop/low", 1)]);
 }
@@ -197,7 +202,7 @@ fn a_head_that_is_held_back_does_not_age_its_priority() {
 
     target.pause("paused");
     target.rules.tenant_limit = Some(1);
-    target.leases.add(flow("shop/limited"), 1);
+    target.claim_counts.add(flow("shop/limited"), 1);
 
     assert_eq!(target.plan(1), [("shop/high", 1)]);
 }
@@ -212,10 +217,10 @@ fn a_paused_tenant_gets_no_place_through_any_sender() {
 }
 
 #[test]
-fn the_limit_counts_the_leases_of_a_tenant_across_senders() {
+fn the_limit_counts_the_claims_of_a_tenant_across_senders() {
     let mut target = Target::with_backlogs(&["shop/a", "bank/a"]);
     target.rules.tenant_limit = Some(4);
-    target.leases.add(flow("post/a"), 1);
+    target.claim_counts.add(flow("post/a"), 1);
 
     assert_eq!(target.plan(10), [("shop/a", 2), ("bank/a", 1)]);
 }
@@ -233,7 +238,7 @@ fn the_limit_holds_across_priorities() {
 fn messages_without_a_tenant_are_exempt_from_the_limit() {
     let mut target = Target::with_backlogs(&["shop/a", "shop"]);
     target.rules.tenant_limit = Some(1);
-    target.leases.add(flow("shop"), 5);
+    target.claim_counts.add(flow("shop"), 5);
 
     assert_eq!(target.plan(10), [("shop/a", 1), ("shop", 9)]);
 }

@@ -15,9 +15,9 @@ const T: i64 = 1_800_000_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
     None,
-    SecondLease,
+    SecondGrant,
     ReturnsUsed,
-    NoLeaseEnd,
+    NoGrantEnd,
     NoRetryAt,
     ForcedMoves,
     CountsTwice,
@@ -122,7 +122,7 @@ impl Replica {
             self.perform(&command, &cx);
         }
         match &mut self.record.phase {
-            Phase::HalfOpen { probe, .. } if bug == Bug::NoLeaseEnd => {
+            Phase::HalfOpen { probe, .. } if bug == Bug::NoGrantEnd => {
                 probe.lease_until = Timestamp::MAX;
             }
             Phase::Open { retry_at, .. } if bug == Bug::NoRetryAt => *retry_at = Timestamp::MAX,
@@ -161,7 +161,7 @@ impl Replica {
         let record = &mut self.record;
         match bug {
             Bug::IgnoresEpoch => command.set_epoch(record.epoch),
-            Bug::SecondLease => {
+            Bug::SecondGrant => {
                 if let (Command::RequestProbe(..), Phase::HalfOpen { opened_at, .. }) =
                     (&*command, &record.phase)
                 {

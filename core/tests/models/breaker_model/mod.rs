@@ -67,18 +67,18 @@ fn votes_hold() {
 }
 
 #[test]
-fn a_second_lease_is_caught() {
-    assert_violates(probes::Probes::new(Bug::SecondLease), probes::ONE_PROBE);
+fn a_second_grant_is_caught() {
+    assert_violates(probes::Probes::new(Bug::SecondGrant), probes::ONE_PROBE);
 }
 
 #[test]
-fn a_lease_that_is_given_back_while_it_is_used_is_caught() {
+fn a_grant_that_is_given_back_while_it_is_used_is_caught() {
     assert_violates(probes::Probes::new(Bug::ReturnsUsed), probes::ONE_PROBE);
 }
 
 #[test]
-fn a_lease_that_never_ends_is_caught() {
-    assert_violates(probes::Probes::new(Bug::NoLeaseEnd), probes::SOUND);
+fn a_grant_that_never_ends_is_caught() {
+    assert_violates(probes::Probes::new(Bug::NoGrantEnd), probes::SOUND);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use stateright::{Model, Property};
 use super::machine::{Bug, Command, Entry, Replica, at, config};
 
 pub(crate) const ONE_PROBE: &str = "at most one probe at a time";
-pub(crate) const SOUND: &str = "an open breaker has a time to retry, and a lease has an end";
+pub(crate) const SOUND: &str = "an open breaker has a time to retry, and a grant has an end";
 pub(crate) const FORCED_STANDS: &str = "traffic never changes a forced mode";
 pub(crate) const CLOSED_BY_DELIVERIES: &str = "it closes only after enough successful deliveries";
 pub(crate) const REPLICAS_AGREE: &str = "replicas have the same state at the same index";
@@ -40,7 +40,7 @@ pub(crate) struct World {
     locals: [LocalBreaker; NODES],
     /// Proposals that are not in the log yet, and whether each was already repeated.
     flight: Vec<(Command, bool)>,
-    /// Deliveries under way: the node, its lease, and when the delivery ends at the latest.
+    /// Deliveries under way: the node, its grant, and when the delivery ends at the latest.
     under_way: Vec<(usize, CallTicket, i64)>,
     /// Probes that the target answered successfully.
     answered: u32,
@@ -90,14 +90,14 @@ impl Probes {
         }
     }
 
-    /// The epoch of the lease that the node gives back now, and what it knows after that.
-    fn returned_lease(&self, world: &World, node: usize) -> Option<(u64, LocalBreaker)> {
+    /// The epoch of the grant that the node gives back now, and what it knows after that.
+    fn returned_grant(&self, world: &World, node: usize) -> Option<(u64, LocalBreaker)> {
         let record = &world.replicas[node].record;
         let mut local = world.locals[node].clone();
         let now = clock(world, node);
         let is_due = match self.mistake {
             Bug::ReturnsUsed => holds(record, node),
-            _ => local.return_lease(record, id(node), now).is_some_and(|at| at <= now),
+            _ => local.return_grant(record, id(node), now).is_some_and(|at| at <= now),
         };
         is_due.then_some((record.epoch, local))
     }
@@ -160,23 +160,23 @@ impl Model for Probes {
                 holds: 0,
             }
         };
-        let mut leased = after(0);
-        for replica in &mut leased.replicas {
+        let mut granted = after(0);
+        for replica in &mut granted.replicas {
             let probe =
                 Probe { node: id(0), granted_at: at(0), begin_before: at(3_000), lease_until: at(10_000) };
             replica.record.epoch = 4;
             replica.record.phase = Phase::HalfOpen { opened_at: at(-2_000), probe };
         }
-        // The same, but the holder got its lease in this process, and did not begin in time.
-        let mut unused = leased.clone();
+        // The same, but the holder got its grant in this process, and did not begin in time.
+        let mut unused = granted.clone();
         unused.second = 6;
         unused.locals[0].granted(4);
         // A probe is under way. From the other states, the search would end before a second one can begin.
         let step = |world: World, step: Step| self.next_state(&world, step).unwrap();
-        let probing = step(leased.clone(), Step::Try(0));
+        let probing = step(granted.clone(), Step::Try(0));
         let just_granted =
             [Step::Tick(6), Step::Try(0), Step::Commit(0), Step::Try(0)].into_iter().fold(after(1), step);
-        vec![after(0), after(1), leased, unused, probing, just_granted]
+        vec![after(0), after(1), granted, unused, probing, just_granted]
     }
 
     fn actions(&self, world: &World, steps: &mut Vec<Step>) {
@@ -210,7 +210,7 @@ impl Model for Probes {
             if goes {
                 steps.push(Step::Try(node));
             }
-            if free && self.returned_lease(world, node).is_some() {
+            if free && self.returned_grant(world, node).is_some() {
                 steps.push(Step::Return(node));
             }
         }
@@ -247,7 +247,7 @@ impl Model for Probes {
             Step::Apply(node) => self.catch_up(&mut world, node),
             Step::Try(node) => self.start_probe(&mut world, node),
             Step::Return(node) => {
-                let (epoch, local) = self.returned_lease(&world, node)?;
+                let (epoch, local) = self.returned_grant(&world, node)?;
                 world.locals[node] = local;
                 world.flight.push((Command::Done(id(node), epoch, ProbeOutcome::Unused), false));
             }
@@ -296,13 +296,13 @@ impl Model for Probes {
                 world.replicas.iter().any(|replica| replica.record.state() == State::Closed)
             }),
             Property::sometimes(
-                "the other node gets the lease of one that never reported",
-                |_, world: &World| world.replicas.iter().any(has_second_lease),
+                "the other node gets the grant of one that never reported",
+                |_, world: &World| world.replicas.iter().any(has_second_grant),
             ),
             Property::sometimes(
-                "the other node gets a lease that was given back before it ended",
+                "the other node gets a grant that was given back before it ended",
                 |_, world: &World| {
-                    let early = |replica: &Replica| replica.clock < 10_000 && has_second_lease(replica);
+                    let early = |replica: &Replica| replica.clock < 10_000 && has_second_grant(replica);
                     world.holds == 0 && world.replicas.iter().any(early)
                 },
             ),
@@ -310,8 +310,8 @@ impl Model for Probes {
     }
 }
 
-/// Whether node 1 has a lease after another one that ended without a result.
-fn has_second_lease(replica: &Replica) -> bool {
+/// Whether node 1 has a grant after another one that ended without a result.
+fn has_second_grant(replica: &Replica) -> bool {
     let record = &replica.record;
     holds(record, 1) && record.trip_count == 1 && record.epoch >= 6
 }
@@ -322,7 +322,7 @@ impl Probes {
         match self.gate(world, node) {
             Gate::Allow(pass @ CallPermit::Probe { .. }) => {
                 let started = world.locals[node].begin(pass, &config(), now);
-                // The delivery is limited to two seconds, and by the end of its lease on the node's own
+                // The delivery is limited to two seconds, and by the end of its grant on the node's own
                 // clock.
                 let CallPermit::Probe { deadline, .. } = pass else { return };
                 let left = i64::try_from(deadline.since(now).as_secs()).unwrap().min(2);

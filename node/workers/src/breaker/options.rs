@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::metrics::Metrics;
 use super::table::Handle;
 use super::worker::BreakerWorker;
-use crate::Registry;
+use crate::StateReceiver;
 
 /// Settings of breakers.
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub struct Ports {
     /// This node.
     pub node: NodeId,
     /// The control state.
-    pub registry: Registry,
+    pub control_state: StateReceiver,
     /// Where commands are proposed.
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// The source of time.
@@ -49,7 +49,7 @@ impl Options {
         let handle = Handle::new(
             ports.node,
             self.all_deliver,
-            ports.registry.clone(),
+            ports.control_state.clone(),
             Arc::clone(&ports.clock),
             metrics,
         );

@@ -29,7 +29,7 @@ use tokio::sync::Notify;
 
 use super::guard::{CallDetails, CallEnd, CallGuard, EarlierAttempts, InFlight};
 use super::metrics::Metrics;
-use crate::Registry;
+use crate::StateReceiver;
 
 /// While votes are collected, a node without failures checks this often whether it can object.
 const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -73,7 +73,7 @@ pub(super) struct Shared {
     me: NodeId,
     /// Whether all nodes deliver, or only the leader.
     all_deliver: bool,
-    registry: Registry,
+    control_state: StateReceiver,
     clock: Arc<dyn Clock>,
     started: Instant,
     /// Whether proposals can succeed at the moment.
@@ -216,14 +216,14 @@ impl Handle {
     pub(super) fn new(
         me: NodeId,
         all_deliver: bool,
-        registry: Registry,
+        control_state: StateReceiver,
         clock: Arc<dyn Clock>,
         metrics: Metrics,
     ) -> Self {
         Self(Arc::new(Shared {
             me,
             all_deliver,
-            registry,
+            control_state,
             started: clock.instant(),
             clock,
             quorum: AtomicBool::new(true),
@@ -385,7 +385,7 @@ impl Handle {
 
     /// See [`TenantPauses::expire`].
     pub fn expire_pauses(&self) {
-        let state = self.0.registry.borrow();
+        let state = self.0.control_state.borrow();
         for (name, target) in &mut self.0.table.lock().targets {
             let context = self.0.context(&state, name);
             target.pauses.expire(&context.config, context.now);
@@ -400,7 +400,7 @@ impl Handle {
 
 impl BreakerView for Handle {
     fn retry_at(&self, service: &ServiceName) -> Option<Timestamp> {
-        let state = self.0.registry.borrow();
+        let state = self.0.control_state.borrow();
         let record = state.breakers.get(service).map(|record| &**record);
         if let Some(at) = record.and_then(Record::retry_at) {
             return Some(at);
@@ -420,7 +420,7 @@ impl BreakerView for Handle {
     }
 
     fn live(&self, service: &ServiceName) -> Option<LiveBreaker> {
-        let state = self.0.registry.borrow();
+        let state = self.0.control_state.borrow();
         let record = state.breakers.get(service).map(|record| &**record);
         let base = state.base_breaker_config(service);
         let config = record.map_or(*base, |record| record.settings(base));
@@ -493,7 +493,7 @@ impl Shared {
         service: &Service,
         inspect: impl FnOnce(&Self, &mut Target, &TargetContext<'_>) -> T,
     ) -> T {
-        let state = self.registry.borrow();
+        let state = self.control_state.borrow();
         let mut table = self.table.lock();
         let context = self.context(&state, &service.name);
 
@@ -551,7 +551,7 @@ impl Shared {
         call: &CallSample,
         details: CallDetails<'_>,
     ) -> CallEnd {
-        let state = self.registry.borrow();
+        let state = self.control_state.borrow();
         let context = self.context(&state, service);
         let registered = state.services.get(service).map(|service| &**service);
         let mut table = self.table.lock();
@@ -620,7 +620,7 @@ impl Shared {
         if let Some((_, outcome)) = finished.probe_outcome {
             self.metrics.probed(outcome);
         }
-        // A probe that said nothing about the target may leave a lease to give back.
+        // A probe that said nothing about the target may leave a grant to give back.
         if finished.verdict_change.is_some() || permit != CallPermit::Normal {
             self.wake_worker.notify_one();
         }
@@ -700,7 +700,7 @@ impl Shared {
                 self.metrics.decision.observe(instant.saturating_duration_since(changed_at).as_secs_f64());
             }
             if let Some(record) = record {
-                match target.local.return_lease(record, self.me, now) {
+                match target.local.return_grant(record, self.me, now) {
                     Some(at) if at > now => pending.check_at(at),
                     Some(_) => self.metrics.probed(ProbeOutcome::Unused),
                     None => {}

@@ -21,7 +21,7 @@ use super::guard::{CallDetails, CallGuard};
 use super::metrics::Metrics;
 use super::table::Handle;
 use super::worker::needs_processing;
-use crate::Registry;
+use crate::StateReceiver;
 use crate::clock::HubClock;
 use crate::delivery::tests::service;
 
@@ -31,9 +31,9 @@ pub(crate) fn has_report(handle: &Handle, state: &hub_core::control::State) -> b
 }
 
 /// A handle without a worker: this node decides on its own.
-pub(crate) fn handle(registry: Registry, clock: Arc<dyn Clock>) -> Handle {
+pub(crate) fn handle(control_state: StateReceiver, clock: Arc<dyn Clock>) -> Handle {
     let metrics = Metrics::register(&prometheus::Registry::new()).unwrap();
-    Handle::new(NodeId(7), false, registry, clock, metrics)
+    Handle::new(NodeId(7), false, control_state, clock, metrics)
 }
 
 const fn call(evidence: Evidence) -> CallSample {
@@ -56,8 +56,8 @@ fn a_message_that_fails_again_and_again_goes_to_an_instance_that_works() {
     let service = service("combat", &urls);
     let mut state = State::default();
     state.services.insert(service.name.clone(), Arc::new(service.clone()));
-    let (_state, registry) = watch::channel(state);
-    let handle = handle(registry, Arc::new(HubClock::paused()));
+    let (_state, control_state) = watch::channel(state);
+    let handle = handle(control_state, Arc::new(HubClock::paused()));
     let choose = |retries, chance: u64| {
         let permit = begin(&handle, &service);
         let below = |bound| bound * chance / 4;
@@ -95,8 +95,8 @@ fn the_service_waits_for_an_instance_that_asked_for_a_pause_only_if_no_other_wor
         let service = service("combat", &["http://10.0.0.1", "http://10.0.0.2"][..instances]);
         let mut state = State::default();
         state.services.insert(service.name.clone(), Arc::new(service.clone()));
-        let (_state, registry) = watch::channel(state.clone());
-        let handle = handle(registry, Arc::new(HubClock::paused()));
+        let (_state, control_state) = watch::channel(state.clone());
+        let handle = handle(control_state, Arc::new(HubClock::paused()));
         let visit = |call: &CallSample| {
             let permit = begin(&handle, &service);
             let below = |bound| bound / 2;
@@ -124,8 +124,8 @@ fn the_service_waits_for_an_instance_that_asked_for_a_pause_only_if_no_other_wor
 
 #[tokio::test(start_paused = true)]
 async fn a_success_already_under_way_unparks_the_target() {
-    let (_state, registry) = watch::channel(State::default());
-    let handle = handle(registry, Arc::new(HubClock::paused()));
+    let (_state, control_state) = watch::channel(State::default());
+    let handle = handle(control_state, Arc::new(HubClock::paused()));
     let target = service("combat", &["http://10.0.0.1"]);
     let under_way = begin(&handle, &target);
     fail(&handle, &target);
@@ -137,8 +137,8 @@ async fn a_success_already_under_way_unparks_the_target() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_service_with_an_old_name_starts_with_a_clean_breaker() {
-    let (_state, registry) = watch::channel(State::default());
-    let handle = handle(registry, Arc::new(HubClock::paused()));
+    let (_state, control_state) = watch::channel(State::default());
+    let handle = handle(control_state, Arc::new(HubClock::paused()));
     let old = service("combat", &["http://10.0.0.1"]);
     let late = begin(&handle, &old);
     let later = begin(&handle, &old);
@@ -156,9 +156,9 @@ async fn a_new_service_with_an_old_name_starts_with_a_clean_breaker() {
 #[test]
 fn a_service_that_is_gone_is_forgotten_once_nothing_is_under_way() {
     let service = service("gone", &["http://10.0.0.1"]);
-    let (registry, seen) = watch::channel(State::default());
+    let (control_state, seen) = watch::channel(State::default());
     let with = |there: bool| {
-        registry.send_modify(|state| {
+        control_state.send_modify(|state| {
             state.services.clear();
             if there {
                 state.services.insert(service.name.clone(), Arc::new(service.clone()));
@@ -166,7 +166,7 @@ fn a_service_that_is_gone_is_forgotten_once_nothing_is_under_way() {
         });
     };
     let breakers = handle(seen, Arc::new(HubClock::paused()));
-    let tell = || drop(breakers.shared().collect_reports(&registry.borrow().clone(), true));
+    let tell = || drop(breakers.shared().collect_reports(&control_state.borrow().clone(), true));
     with(true);
     let permit = breakers.try_acquire(&service, false).unwrap();
     tell();
@@ -180,7 +180,7 @@ fn a_service_that_is_gone_is_forgotten_once_nothing_is_under_way() {
 }
 
 #[test]
-fn an_unused_probe_lease_is_given_back() {
+fn an_unused_probe_grant_is_given_back() {
     let service = service("idle", &["http://10.0.0.1"]);
     let clock = Arc::new(HubClock::paused());
     let now = clock.now();
@@ -190,8 +190,8 @@ fn an_unused_probe_lease_is_given_back() {
     let mut state = State::default();
     state.services.insert(service.name.clone(), Arc::new(service.clone()));
     state.breakers.insert(service.name.clone(), Arc::new(record.clone()));
-    let (_state, registry) = watch::channel(state.clone());
-    let breakers = handle(registry, clock);
+    let (_state, control_state) = watch::channel(state.clone());
+    let breakers = handle(control_state, clock);
     assert_eq!(breakers.limit(&service).gate, Gate::BlockedUntil(lease_until));
     breakers.shared().on_probe_granted(&service.name, &record);
     let unused = (service.name, 4, ProbeOutcome::Unused);
@@ -265,13 +265,13 @@ fn fail_tenant(handle: &Handle, service: &Service) {
 fn no_tenant_is_paused_while_an_operator_wants_everything_delivered() {
     for mode in [Mode::ForcedClosed, Mode::Observe] {
         let service = service("hooks", &["http://10.0.0.1"]);
-        let (registry, seen) = watch::channel(State::default());
+        let (control_state, seen) = watch::channel(State::default());
         let breakers = handle(seen, Arc::new(HubClock::paused()));
         fail_tenant(&breakers, &service);
         assert!(breakers.limit(&service).has_paused_tenants);
 
         let record = Arc::new(Record { epoch: 1, mode, ..Record::default() });
-        registry.send_modify(|state| drop(state.breakers.insert(service.name.clone(), record)));
+        control_state.send_modify(|state| drop(state.breakers.insert(service.name.clone(), record)));
         assert!(!breakers.limit(&service).has_paused_tenants, "{mode:?} ends the pause");
 
         fail_tenant(&breakers, &service);

@@ -90,7 +90,7 @@ impl BreakerWorker {
     /// it has seen.
     fn start_due_work(&mut self) -> (Duration, State) {
         let next_quorum_check = self.check_quorum();
-        let state = self.ports.registry.borrow().clone();
+        let state = self.ports.control_state.borrow().clone();
         let PendingReports { reports, outcomes, next_check } =
             self.shared.collect_reports(&state, !self.reporting);
         if !reports.is_empty() {
@@ -283,21 +283,21 @@ impl Worker for BreakerWorker {
             Some(((), (control, now)))
         });
         let mut leadership_changes = std::pin::pin!(leadership_changes);
-        let mut registry = self.ports.registry.clone();
+        let mut control_state = self.ports.control_state.clone();
         let mut defaults = self.defaults.clone();
         let shared = Arc::clone(&self.shared);
         loop {
             let (wait, seen) = self.start_due_work();
             let last_advance_index = self.last_advance_index;
-            let registry_closed = async {
-                registry.wait_for(|now| needs_processing(&seen, now, last_advance_index)).await.is_err()
+            let is_closed = async {
+                control_state.wait_for(|now| needs_processing(&seen, now, last_advance_index)).await.is_err()
             };
             tokio::select! {
                 Some(done) = self.pending_proposals.next(), if !self.pending_proposals.is_empty() => self.on_completion(done),
                 Some(()) = leadership_changes.next() => {}
                 () = shared.wake_worker.notified() => {}
                 Ok(()) = defaults.changed() => {}
-                registry_closed = registry_closed => if registry_closed {
+                is_closed = is_closed => if is_closed {
                     return;
                 },
                 () = tokio::time::sleep(wait) => {}

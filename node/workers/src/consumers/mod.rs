@@ -31,7 +31,7 @@ use uuid::Uuid;
 
 use self::recovery::{Outcome, RecoveryDetector};
 pub use self::waiting::WaitingConsumers;
-use super::Registry;
+use super::StateReceiver;
 use super::dead_letter_log::{self, DeadLetterEvent};
 use super::delivery::Metrics;
 use super::failure_log::log_failure;
@@ -52,7 +52,7 @@ pub struct Ports {
     /// The store.
     pub queue: Arc<dyn ConsumerQueue>,
     /// The control state.
-    pub registry: Registry,
+    pub control_state: StateReceiver,
     /// Proposes commands.
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// Retries after the first attempt, unless the message or the service says otherwise.
@@ -100,7 +100,7 @@ impl ConsumerManager {
 
     /// The service, if its consumers may get messages now.
     fn receiving_service(&self, target: &ServiceName) -> Option<Arc<Service>> {
-        let state = self.ports.registry.borrow();
+        let state = self.ports.control_state.borrow();
         let service = state.services.get(target).filter(|_| state.restore_hold.is_none())?;
         (service.delivery.mode == DeliveryMode::Pull && !service.paused).then(|| Arc::clone(service))
     }
@@ -136,7 +136,7 @@ impl ConsumerManager {
 
     /// Returns the messages that a consumer may get, and the settlements of the others.
     fn screen(&self, service: &Service, taken: Vec<Claimed>) -> (Vec<Claimed>, Vec<Settlement>) {
-        let state = self.ports.registry.borrow();
+        let state = self.ports.control_state.borrow();
         let now = self.ports.clock.now();
         let (mut live, mut refused) = (Vec::new(), Vec::new());
 
@@ -173,8 +173,13 @@ impl ConsumerManager {
 
     /// Makes dead letters of the messages whose last lease has expired. Their consumer may be gone for good.
     async fn end_exhausted(&self) -> Result<(), StoreError> {
-        let Ports { queue, registry, clock, .. } = &self.ports;
-        if !registry.borrow().services.values().any(|service| service.delivery.mode == DeliveryMode::Pull) {
+        let Ports { queue, control_state, clock, .. } = &self.ports;
+        if !control_state
+            .borrow()
+            .services
+            .values()
+            .any(|service| service.delivery.mode == DeliveryMode::Pull)
+        {
             return Ok(());
         }
 
@@ -303,10 +308,14 @@ impl Consumers for ConsumerManager {
         nack: Nack,
         deadline: Instant,
     ) -> Result<Option<SettleOutcome>, StoreError> {
-        let Ports { queue, registry, clock, ids, metrics, .. } = &self.ports;
+        let Ports { queue, control_state, clock, ids, metrics, .. } = &self.ports;
         let target = &summary.target;
-        let policy =
-            registry.borrow().services.get(target).map(|service| service.retry.clone()).unwrap_or_default();
+        let policy = control_state
+            .borrow()
+            .services
+            .get(target)
+            .map(|service| service.retry.clone())
+            .unwrap_or_default();
         let max_retries = self.allowed_retries(&policy, summary.max_retries);
         let now = clock.now();
         let (sets_delay, is_snooze) = (nack.sets_delay(), nack.is_snooze());
@@ -315,7 +324,7 @@ impl Consumers for ConsumerManager {
             if !sets_delay {
                 *at = retry_before_expiry(*at, summary.created_at, summary.expires_at, now);
             }
-            *at = now.plus(registry.borrow().jobs.min_backoff(target, summary.created_at)).max(*at);
+            *at = now.plus(control_state.borrow().jobs.min_backoff(target, summary.created_at)).max(*at);
         }
         if queue.settle_leases(vec![settlement.clone()], deadline).await? != [true] {
             return Ok(None);

@@ -40,7 +40,7 @@ impl StoreListener for Listener {
 /// The service `printer` pulls, and allows three retries.
 struct Harness {
     embedded: EmbeddedStore,
-    registry: watch::Sender<State>,
+    control_state: watch::Sender<State>,
     control: Arc<FakeControl>,
     manager: Arc<ConsumerManager>,
     worker: Option<ConsumerWorker>,
@@ -49,13 +49,13 @@ struct Harness {
 impl Harness {
     async fn new() -> Self {
         let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
-        let registry = watch::Sender::new(State::default());
+        let control_state = watch::Sender::new(State::default());
         let control = control_group(NodeId(1), &embedded.clock);
         let metrics = prometheus::Registry::new();
         let ports = Ports {
             stats: Recorder::new(embedded.clock.clone()),
             queue: embedded.store.clone(),
-            registry: registry.subscribe(),
+            control_state: control_state.subscribe(),
             control: control.clone(),
             max_retries: 12.into(),
             clock: embedded.clock.clone(),
@@ -64,7 +64,7 @@ impl Harness {
         };
         let (manager, worker) = ports.build(&metrics).unwrap();
         embedded.store.listen(Arc::new(Listener(manager.waiting())));
-        let harness = Self { embedded, registry, control, manager, worker: Some(worker) };
+        let harness = Self { embedded, control_state, control, manager, worker: Some(worker) };
         harness.register(|_| {});
         harness
     }
@@ -73,7 +73,7 @@ impl Harness {
         let mut printer = service("printer", &[]);
         printer.delivery.mode = DeliveryMode::Pull;
         change(&mut printer);
-        self.registry
+        self.control_state
             .send_modify(|state| drop(state.services.insert(printer.name.clone(), Arc::new(printer))));
     }
 
@@ -198,11 +198,11 @@ async fn a_pause_a_restore_hold_and_the_mode_push_give_no_messages() {
     harness.register(|printer| printer.delivery.mode = DeliveryMode::Push);
     assert_eq!(harness.receive().await, None);
     harness.register(|_| {});
-    harness.registry.send_modify(|state| {
+    harness.control_state.send_modify(|state| {
         state.restore_hold = Some(RestoreHold { backup_at: hub_core::time::Timestamp::from_millis(1) })
     });
     assert_eq!(harness.receive().await, None);
-    harness.registry.send_modify(|state| state.restore_hold = None);
+    harness.control_state.send_modify(|state| state.restore_hold = None);
     assert_eq!(harness.receive().await, Some((id, 1)));
 }
 
@@ -296,7 +296,7 @@ async fn a_publication_waits_while_this_node_lags_and_is_a_dead_letter_once_a_se
     assert_eq!((record.status.is_open(), record.retry_count), (true, 0));
 
     embedded.clock.advance(LEASE);
-    harness.registry.send_modify(|state| state.clock = embedded.clock.now());
+    harness.control_state.send_modify(|state| state.clock = embedded.clock.now());
     assert_eq!(harness.receive().await, None);
     assert_eq!(embedded.record(id).await.dead_reason.as_deref(), Some("no_target"));
 }

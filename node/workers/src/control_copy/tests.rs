@@ -98,7 +98,7 @@ fn cluster(id: u128) -> Arc<FakeControl> {
 impl Node {
     fn start(database: &Arc<Database>, control: &Arc<FakeControl>, secret: &[u8]) -> Self {
         let ports = Ports {
-            registry: control.state.subscribe(),
+            control_state: control.state.subscribe(),
             control: control.clone(),
             store: database.clone(),
             key: Some(Arc::new(CopyKey::new(secret).unwrap())),

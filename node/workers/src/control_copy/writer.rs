@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::changes::Changes;
 use super::ownership::{Conflict, find_conflict};
 use super::{ControlCopy, CopyKey, Progress, Status};
-use crate::Registry;
+use crate::StateReceiver;
 use crate::failure_log::log_failure;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
@@ -49,7 +49,7 @@ enum CopyError {
 /// The ports and settings of the writer.
 pub struct Ports {
     /// The control state.
-    pub registry: Registry,
+    pub control_state: StateReceiver,
     /// Names the leader.
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// The database.
@@ -129,7 +129,7 @@ impl CopyWriter {
     async fn visit(&self, term: Option<u64>) -> Result<(), CopyError> {
         let Ports { store, generation, accepted, .. } = &self.ports;
         let header = store.copy_header(self.deadline(CALL_TIMEOUT)).await?;
-        let state = self.ports.registry.borrow().clone();
+        let state = self.ports.control_state.borrow().clone();
 
         // A node that has not caught up with the founding cannot tell whose copy it is.
         let known = header.filter(|_| state.cluster.is_some());
@@ -203,8 +203,8 @@ impl CopyWriter {
 
         // The state is then at least as new as the copy, even if this node has been deposed.
         control.read_barrier(self.deadline(CALL_TIMEOUT)).await?;
-        let mut registry = self.ports.registry.clone();
-        let mut state = registry.borrow_and_update().clone();
+        let mut control_state = self.ports.control_state.clone();
+        let mut state = control_state.borrow_and_update().clone();
         let mut read_at = clock.instant();
 
         let (all_key, all) = (Arc::clone(key), state.clone());
@@ -220,11 +220,11 @@ impl CopyWriter {
             self.publish(Progress::Copied { revision: state.revision, at: read_at });
 
             let timeout = next_heartbeat.saturating_duration_since(clock.instant());
-            if let Ok(Err(_)) = tokio::time::timeout(timeout, registry.changed()).await {
+            if let Ok(Err(_)) = tokio::time::timeout(timeout, control_state.changed()).await {
                 return Err(ReadError::Stopped.into());
             }
 
-            let before = std::mem::replace(&mut state, registry.borrow_and_update().clone());
+            let before = std::mem::replace(&mut state, control_state.borrow_and_update().clone());
             read_at = clock.instant();
             changes = Changes::since(key, &before, &state);
         }

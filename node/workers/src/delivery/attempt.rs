@@ -126,7 +126,7 @@ impl AttemptRunner {
         }
     }
 
-    /// Whether the next message of its tenant may be waiting for this lease to end.
+    /// Whether the next message of its tenant may be waiting for this claim to end.
     fn is_tenant_limited(&self, claimed: &Claimed) -> bool {
         let has_limit = |service: Arc<Service>| service.delivery.tenant_concurrency.is_some();
         claimed.flow.tenant().is_some() && self.shared.service(&claimed.message.target).is_some_and(has_limit)
@@ -181,7 +181,7 @@ impl AttemptRunner {
         // The attempt gets its full time even if the message expires meanwhile. Otherwise, the target would
         // count as failing only because the hub did not wait for its response.
         let timeout = Duration::from_millis(u64::from(service.delivery.timeout_ms));
-        // After the end of the lease, another node could deliver the same message.
+        // After the end of the claim, another node could deliver the same message.
         if claimed.claim.lease_end.since(now) < timeout {
             return Err(NotStarted::Released);
         }

@@ -146,9 +146,9 @@ impl Engine {
         let signals = stream::unfold(queue, |queue| async move { Some((queue.next().await, queue)) });
         let mut signals = std::pin::pin!(signals);
 
-        let mut registry = self.shared.registry();
+        let mut control_state = self.shared.control_state();
         let shared = Arc::clone(&self.shared);
-        let services = registry.borrow().services.len();
+        let services = control_state.borrow().services.len();
         shared.set_service_count(services);
 
         let mut samples = tokio::time::interval(SAMPLE_INTERVAL);
@@ -175,8 +175,8 @@ impl Engine {
                 Some(completion) = self.calls.next(), if !self.calls.is_empty() => self.on_completion(completion),
                 Some(signal) = signals.next() => self.on_signal(signal),
                 () = shared.wake.notified() => {}
-                Ok(()) = registry.changed() => {
-                    let state = registry.borrow_and_update().clone();
+                Ok(()) = control_state.changed() => {
+                    let state = control_state.borrow_and_update().clone();
                     self.shared.limiter.retain_limited(&state);
                     self.shared.set_service_count(state.services.len());
                     if self.parked.on_state_change(state) {
@@ -218,8 +218,12 @@ impl Engine {
                 self.is_leader = false;
 
                 // Other nodes can then take what was prefetched for this one.
-                let registry = self.shared.registry();
-                registry.borrow().services.keys().for_each(|target| self.queue.release_prefetched(target));
+                let control_state = self.shared.control_state();
+                control_state
+                    .borrow()
+                    .services
+                    .keys()
+                    .for_each(|target| self.queue.release_prefetched(target));
 
                 self.shared.set_delivering(false);
                 self.shared.clear_all_waiting();
@@ -552,7 +556,12 @@ impl Engine {
 
             remaining -= count;
             let slots = SlotGuard::new(Arc::clone(&self.shared), target.clone(), count);
-            let want = FreeSlots { target: target.clone(), count, lease: Shared::lease(&service), max_bytes };
+            let want = FreeSlots {
+                target: target.clone(),
+                count,
+                claim_duration: Shared::claim_duration(&service),
+                max_bytes,
+            };
             let mut part = ClaimPart { want, slots, load, bottleneck };
             let trial = self.begin_trial(&service, limit, now);
             if allowance == Allowance::Probe || (trial.is_some() && count == 1) {
@@ -579,7 +588,7 @@ impl Engine {
             if let Some(at) = pauses.next_trial_at(now) {
                 self.shared.due_at(at);
             }
-            pauses.begin_trial(max_trials, Shared::lease(service), now)
+            pauses.begin_trial(max_trials, Shared::claim_duration(service), now)
         })?
     }
 
@@ -657,14 +666,14 @@ async fn claim_probe_or_trial(
 ) -> Result<Vec<Claimed>, StoreError> {
     let mut claimed = Vec::new();
     if allowance == Allowance::Probe {
-        claimed.extend(queue.claim_untried(&want.target, None, want.lease, deadline).await?);
+        claimed.extend(queue.claim_untried(&want.target, None, want.claim_duration, deadline).await?);
         if claimed.is_empty() {
             claimed = queue.claim(vec![want.clone()], deadline).await?;
         }
     }
 
     if claimed.is_empty() && trial.is_some() {
-        claimed.extend(queue.claim_untried(&want.target, trial, want.lease, deadline).await?);
+        claimed.extend(queue.claim_untried(&want.target, trial, want.claim_duration, deadline).await?);
     }
     Ok(claimed)
 }

@@ -47,7 +47,7 @@ impl GoneScope {
             return Self::Message;
         }
         // By then, the first of the other messages has its response.
-        let until = resumed_at.plus(Shared::lease(service));
+        let until = resumed_at.plus(Shared::claim_duration(service));
         if now < until { Self::Undecided { until } } else { Self::Service }
     }
 }

@@ -13,7 +13,7 @@ use hub_outbound::Outbound;
 use super::dispatcher::Dispatcher;
 use super::metrics::Metrics;
 use super::shared::Handle;
-use crate::Registry;
+use crate::StateReceiver;
 use crate::breaker;
 
 /// Settings of delivery.
@@ -87,8 +87,13 @@ impl Options {
     /// Creates the handle, which the store needs before there is a queue. It grants no slot until the
     /// dispatcher runs and its queue has started.
     #[must_use]
-    pub fn handle(&self, registry: Registry, clock: Arc<dyn Clock>, breakers: breaker::Handle) -> Handle {
-        Handle::new(self.slots, self.max_bytes, registry, clock, breakers)
+    pub fn handle(
+        &self,
+        control_state: StateReceiver,
+        clock: Arc<dyn Clock>,
+        breakers: breaker::Handle,
+    ) -> Handle {
+        Handle::new(self.slots, self.max_bytes, control_state, clock, breakers)
     }
 
     /// Creates the dispatcher.

@@ -1,7 +1,7 @@
 //! Results of attempts that are not written yet, and how long this node claims no messages because of them.
 //!
-//! While the store is away, leases expire, but nothing ends their claims, so it still takes the results
-//! afterwards. But the next claim first makes the store end all expired leases. Messages whose results are
+//! While the store is away, claims expire, but nothing removes them, so it still takes the results
+//! afterwards. But claiming more first makes the store end all expired claims. Messages whose results are
 //! still waiting would then be delivered again, although this node knows that they have arrived.
 
 mod rejections;
@@ -21,11 +21,11 @@ use self::rejections::Rejections;
 const MAX_PENDING: usize = 10_000;
 /// A claim can take this long to reach the store.
 const MAX_CLAIM_LATENCY: Duration = Duration::from_secs(5);
-/// After an outage, PostgreSQL ends no lease for this long.
-const STORE_LEASE_GRACE: Duration = Duration::from_secs(5);
-/// Once the store has granted claims for this long, it has certainly ended the leases that had expired
+/// After an outage, PostgreSQL ends no claim for this long.
+const STORE_EXPIRY_GRACE: Duration = Duration::from_secs(5);
+/// Once the store has granted claims for this long, it has certainly ended those that had expired
 /// before.
-const EXPIRY_CERTAIN_AFTER: Duration = MAX_CLAIM_LATENCY.saturating_add(STORE_LEASE_GRACE);
+const EXPIRY_CERTAIN_AFTER: Duration = MAX_CLAIM_LATENCY.saturating_add(STORE_EXPIRY_GRACE);
 /// The longest time for which claims wait. If the store rejects only these results, they must not hold up all
 /// deliveries.
 const MAX_CLAIM_DELAY: Duration = Duration::from_secs(60);
@@ -41,19 +41,19 @@ pub(super) struct PendingResults(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The number of results for each end of a lease.
-    leases: BTreeMap<Timestamp, usize>,
+    /// The number of results for each end of a claim.
+    claim_ends: BTreeMap<Timestamp, usize>,
     count: usize,
     /// The number of batches that have failed and are being written again.
     failing: usize,
     /// When such a batch ends, other results may still be queued behind it. This is the latest end of their
-    /// leases.
+    /// claims.
     behind: Timestamp,
     /// Claims wait until then. During the trial that follows, this is when it began.
     until: Option<Timestamp>,
     /// When the store granted the first claim since claims last waited.
     granting_since: Option<Timestamp>,
-    /// The store has ended all leases that had expired by then.
+    /// The store has ended all claims that had expired by then.
     expired_through: Timestamp,
     rejections: Rejections,
 }
@@ -63,10 +63,10 @@ impl State {
         self.failing > 0 && self.count >= MAX_PENDING
     }
 
-    /// Whether the next claim could end the lease of a result that is waiting because writes fail, or failed
+    /// Whether claiming more could end the claim of a result that is waiting because writes fail, or failed
     /// until just now.
     fn could_expire(&self, now: Timestamp) -> bool {
-        let first = self.leases.keys().next();
+        let first = self.claim_ends.keys().next();
         first.is_some_and(|end| {
             *end <= now.plus(MAX_CLAIM_LATENCY) && (self.failing > 0 || *end <= self.behind)
         })
@@ -82,7 +82,7 @@ impl PendingResults {
     /// Adds a result that is to be written. `lease_end` is that of its claim.
     pub(super) fn add(&self, lease_end: Timestamp) {
         let mut state = self.0.lock();
-        *state.leases.entry(lease_end).or_default() += 1;
+        *state.claim_ends.entry(lease_end).or_default() += 1;
         state.count += 1;
     }
 
@@ -95,25 +95,25 @@ impl PendingResults {
     pub(super) fn on_retry_ended(&self) -> bool {
         let mut state = self.0.lock();
         state.failing = state.failing.saturating_sub(1);
-        state.behind = state.leases.keys().next_back().copied().unwrap_or_default();
+        state.behind = state.claim_ends.keys().next_back().copied().unwrap_or_default();
         state.until.is_some()
     }
 
     /// These results no longer wait. Returns whether claims wait.
-    pub(super) fn remove(&self, lease_ends: impl Iterator<Item = Timestamp>) -> bool {
+    pub(super) fn remove(&self, claim_ends: impl Iterator<Item = Timestamp>) -> bool {
         let mut state = self.0.lock();
-        for end in lease_ends {
-            let Some(count) = state.leases.get_mut(&end) else { continue };
+        for end in claim_ends {
+            let Some(count) = state.claim_ends.get_mut(&end) else { continue };
             *count -= 1;
             if *count == 0 {
-                state.leases.remove(&end);
+                state.claim_ends.remove(&end);
             }
             state.count -= 1;
         }
         state.until.is_some()
     }
 
-    /// The store has just granted this many claims. Before that, it has ended those whose leases had expired,
+    /// The store has just granted this many claims. Before that, it has ended those that had expired,
     /// unless it was away until a moment ago.
     pub(super) fn on_granted(&self, claims: usize, now: Timestamp) {
         if claims == 0 {
@@ -127,8 +127,8 @@ impl PendingResults {
         }
     }
 
-    /// The store has ended all leases that had expired by this time. It no longer needs results under such a
-    /// lease.
+    /// The store has ended all claims that had expired by this time. It no longer needs results under such a
+    /// claim.
     pub(super) fn expired_through(&self) -> Timestamp {
         self.0.lock().expired_through
     }
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_wait_for_results_whose_leases_end_while_the_store_is_away() {
+    fn new_claims_wait_for_results_whose_claims_end_while_the_store_is_away() {
         let pending = PendingResults::default();
         pending.add(at(0).plus(LEASE));
         assert_eq!(pending.claim_delay(at(30)), None, "no write has failed");
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn results_are_given_up_only_after_the_store_had_time_to_end_their_leases() {
+    fn results_are_given_up_only_after_the_store_had_time_to_end_their_claims() {
         let pending = PendingResults::default();
         pending.add(at(0));
         pending.on_batch_failed();

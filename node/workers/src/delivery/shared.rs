@@ -22,10 +22,10 @@ use super::instances::ResponseSummary;
 use super::pending_results::PendingResults;
 use super::permits::RateLimiter;
 use super::slots::{InFlightMessage, SlotTable};
-use crate::{Registry, breaker};
+use crate::{StateReceiver, breaker};
 
-/// A claim's lease is longer than the time limit of an attempt by this much.
-const LEASE_MARGIN: Duration = Duration::from_secs(10);
+/// A claim lasts longer than the time limit of an attempt by this much.
+const CLAIM_MARGIN: Duration = Duration::from_secs(10);
 
 /// Grants delivery slots to the store, and reports how many are in use. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ impl Handle {
     pub(super) fn new(
         slots: u32,
         max_bytes: u64,
-        registry: Registry,
+        control_state: StateReceiver,
         clock: Arc<dyn Clock>,
         breakers: breaker::Handle,
     ) -> Self {
@@ -43,7 +43,7 @@ impl Handle {
             table: Mutex::new(SlotTable::new(slots, max_bytes)),
             limiter: RateLimiter::default(),
             pending_results: PendingResults::default(),
-            registry,
+            control_state,
             clock,
             breakers,
             delivering: AtomicBool::new(false),
@@ -68,7 +68,7 @@ impl Handle {
         self.0.slots_used()
     }
 
-    /// Whether results of attempts wait for the store, so that nothing may end expired leases yet.
+    /// Whether results of attempts wait for the store, so that nothing may end expired claims yet.
     #[must_use]
     pub fn has_pending_results(&self) -> bool {
         self.0.pending_results.claim_delay(self.0.clock.now()).is_some()
@@ -116,7 +116,7 @@ impl DeliverySlots for Handle {
     }
 
     fn may_tag_takes(&self) -> bool {
-        self.0.registry.borrow().formats >= Formats::V0_7
+        self.0.control_state.borrow().formats >= Formats::V0_7
     }
 }
 
@@ -128,7 +128,7 @@ pub(super) struct Shared {
     pub(super) limiter: RateLimiter,
     /// The results that the store has not taken yet.
     pub(super) pending_results: PendingResults,
-    registry: Registry,
+    control_state: StateReceiver,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) breakers: breaker::Handle,
     delivering: AtomicBool,
@@ -153,16 +153,16 @@ impl Shared {
 
     /// The current registration of a service.
     pub(super) fn service(&self, name: &ServiceName) -> Option<Arc<Service>> {
-        self.registry.borrow().services.get(name).cloned()
+        self.control_state.borrow().services.get(name).cloned()
     }
 
     /// See [`Jobs::min_backoff`](hub_core::job::Jobs::min_backoff).
     pub(super) fn min_backoff(&self, message: &Message) -> Duration {
-        self.registry.borrow().jobs.min_backoff(&message.target, message.created_at)
+        self.control_state.borrow().jobs.min_backoff(&message.target, message.created_at)
     }
 
-    pub(super) fn registry(&self) -> Registry {
-        self.registry.clone()
+    pub(super) fn control_state(&self) -> StateReceiver {
+        self.control_state.clone()
     }
 
     pub(super) fn set_delivering(&self, delivering: bool) {
@@ -176,25 +176,25 @@ impl Shared {
     /// The settlement of a message that its saga does not allow at the moment.
     pub(super) fn settlement_if_withheld(&self, claimed: &Claimed) -> Option<Settlement> {
         claimed.message.saga()?;
-        self.registry.borrow().settlement_if_withheld(claimed)
+        self.control_state.borrow().settlement_if_withheld(claimed)
     }
 
     /// The settlement of a publication, which no service may get.
     pub(super) fn settlement_if_publication(&self, claimed: &Claimed) -> Option<Settlement> {
         claimed.message.topic_as_of()?;
-        self.registry.borrow().settlement_if_publication(claimed, self.clock.now())
+        self.control_state.borrow().settlement_if_publication(claimed, self.clock.now())
     }
 
     /// Whether a service may be called, according to the cluster's state and this node's cooldowns.
     pub(super) fn may_call(&self, service: &Service) -> Admission {
         let cooldown_end = self.breakers.cooldown(service).map(|cooldown| cooldown.until);
         let now = self.clock.now();
-        may_call(self.registry.borrow().restore_hold.as_ref(), Some(service), cooldown_end, now)
+        may_call(self.control_state.borrow().restore_hold.as_ref(), Some(service), cooldown_end, now)
     }
 
     /// How long a claim for this service must last.
-    pub(super) fn lease(service: &Service) -> Duration {
-        Duration::from_millis(u64::from(service.delivery.timeout_ms)) + LEASE_MARGIN
+    pub(super) fn claim_duration(service: &Service) -> Duration {
+        Duration::from_millis(u64::from(service.delivery.timeout_ms)) + CLAIM_MARGIN
     }
 
     fn try_reserve(&self, target: &ServiceName, bytes: u64) -> Option<Duration> {
@@ -211,10 +211,10 @@ impl Shared {
             self.breakers.record_rejected(target);
             return None;
         }
-        let lease = Self::lease(&service);
+        let claim_duration = Self::claim_duration(&service);
         let mut table = self.table.lock();
         let limit = table.limit(&service, allowed, instant);
-        if !table.reserve(target, limit, bytes, instant, lease) {
+        if !table.reserve(target, limit, bytes, instant, claim_duration) {
             return None;
         }
         drop(table);
@@ -222,7 +222,7 @@ impl Shared {
             self.table.lock().cancel_reservation(target);
             return None;
         }
-        Some(lease)
+        Some(claim_duration)
     }
 
     /// See [`SlotTable::used`].

@@ -17,7 +17,7 @@ use super::instances::{InstanceTracker, ResponseSummary};
 use super::stalls::StallTracker;
 use crate::breaker::ConcurrencyLimit;
 
-/// A slot for a message that the store is writing. It lasts as long as the lease of its claim. If it was
+/// A slot for a message that the store is writing. It lasts as long as its claim. If it was
 /// neither used nor returned by then, it was lost, and the slot is free.
 #[derive(Debug)]
 struct Reservation {
@@ -184,7 +184,7 @@ impl SlotTable {
         limit: u16,
         bytes: u64,
         now: Instant,
-        lease: Duration,
+        claim_duration: Duration,
     ) -> bool {
         self.reclaim(target, now);
         let free = self.free(target, limit);
@@ -196,7 +196,7 @@ impl SlotTable {
             return false;
         }
 
-        self.entry(target).reserved.push_back(Reservation { expires_at: now + lease, bytes });
+        self.entry(target).reserved.push_back(Reservation { expires_at: now + claim_duration, bytes });
         self.used += 1;
         self.add_message(target, bytes);
         true

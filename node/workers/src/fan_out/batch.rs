@@ -51,8 +51,8 @@ impl BatchRunner<'_> {
     }
 
     async fn try_run(&self, topic: &ServiceName) -> Result<bool, StoreError> {
-        let Ports { node, queue, control, registry, clock, .. } = self.ports;
-        if control.leadership().leader.is_none() || !is_active(&registry.borrow(), topic) {
+        let Ports { node, queue, control, control_state, clock, .. } = self.ports;
+        if control.leadership().leader.is_none() || !is_active(&control_state.borrow(), topic) {
             return Ok(false);
         }
         if self.awaits_subscriber(topic).await? {
@@ -73,7 +73,7 @@ impl BatchRunner<'_> {
 
         // Every subscription that was answered before a publish began must count, whichever node answered it.
         let barrier = control.read_barrier(self.deadline()).await;
-        let state = registry.borrow().clone();
+        let state = control_state.borrow().clone();
         if barrier.is_err() || !is_active(&state, topic) {
             self.settle_all(&leased, &SettleOutcome::Released).await?;
             return Ok(false);
@@ -121,7 +121,7 @@ impl BatchRunner<'_> {
 
     /// Whether the topic has no subscriber yet, and publications that are older than itself.
     async fn awaits_subscriber(&self, topic: &ServiceName) -> Result<bool, StoreError> {
-        let state = self.ports.registry.borrow().clone();
+        let state = self.ports.control_state.borrow().clone();
         let Some(topic) = state.topic(topic).filter(|_| !state.subscriptions.contains_key(topic)) else {
             return Ok(false);
         };

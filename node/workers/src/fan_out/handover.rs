@@ -49,7 +49,7 @@ impl BatchRunner<'_> {
         let barrier = self.ports.control.read_barrier(self.deadline()).await;
         barrier.map_err(|error| StoreError::Unavailable { reason: error.to_string(), retryable: true })?;
 
-        let now = self.ports.registry.borrow().clone();
+        let now = self.ports.control_state.borrow().clone();
         for subscription in candidates.iter().filter(|one| !now.holds_copies(topic, &one.subscriber)) {
             self.release_all(subscription).await?;
         }

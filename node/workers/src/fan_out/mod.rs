@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use self::batch::BatchRunner;
 use self::metrics::Metrics;
 use super::failure_log::log_failure;
-use super::{Registry, dead_letter_log};
+use super::{StateReceiver, dead_letter_log};
 use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// How often the store is asked for publications that it has not reported: delayed ones, and those of other
@@ -54,7 +54,7 @@ pub struct Ports {
     /// The control group, for its read barrier.
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// The control state.
-    pub registry: Registry,
+    pub control_state: StateReceiver,
     /// Whether this node delivers.
     pub is_delivering: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The age at which a copy becomes a dead letter, unless its subscriber says otherwise.
@@ -72,7 +72,7 @@ impl Ports {
     /// Its metrics are already registered.
     pub fn build(self, registry: &prometheus::Registry) -> Result<FanOut, prometheus::Error> {
         let due = Arc::new(DueTopics {
-            registry: self.registry.clone(),
+            control_state: self.control_state.clone(),
             is_delivering: Arc::clone(&self.is_delivering),
             topics: Mutex::default(),
             added: Notify::new(),
@@ -83,7 +83,7 @@ impl Ports {
 
 /// The topics that may have due publications, in the order in which they get their turn.
 pub struct DueTopics {
-    registry: Registry,
+    control_state: StateReceiver,
     is_delivering: Arc<dyn Fn() -> bool + Send + Sync>,
     topics: Mutex<VecDeque<ServiceName>>,
     added: Notify,
@@ -92,7 +92,7 @@ pub struct DueTopics {
 impl DueTopics {
     /// Notes that a target may have a due message. Ignores those that are no topics.
     pub fn on_due(&self, target: &ServiceName) {
-        if !(self.is_delivering)() || self.registry.borrow().topic(target).is_none() {
+        if !(self.is_delivering)() || self.control_state.borrow().topic(target).is_none() {
             return;
         }
         let mut topics = self.topics.lock();
@@ -150,10 +150,10 @@ impl FanOut {
     }
 
     async fn poll(&self) {
-        let Ports { queue, registry, is_delivering, .. } = &self.ports;
+        let Ports { queue, control_state, is_delivering, .. } = &self.ports;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if is_delivering() && registry.borrow().services.values().any(|service| service.is_topic()) {
+            if is_delivering() && control_state.borrow().services.values().any(|service| service.is_topic()) {
                 match queue.due_targets().await {
                     Ok(targets) => targets.iter().for_each(|target| self.due.on_due(target)),
                     Err(error) => {

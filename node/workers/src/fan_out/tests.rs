@@ -77,7 +77,7 @@ impl Harness {
             store: embedded.store.clone(),
             backfills: embedded.store.clone(),
             control: control.clone(),
-            registry: control.local.subscribe(),
+            control_state: control.local.subscribe(),
             is_delivering: Arc::new(|| true),
             max_age: (7 * DAY).into(),
             clock: embedded.clock.clone(),

@@ -27,9 +27,9 @@ use super::opinion::{Opinion, second_opinion};
 use super::probe::{ProbeOutcome, probe};
 use super::protection::Protection;
 use super::schedule::{DueCheck, Schedule};
-use crate::leases;
+use crate::heartbeats;
 use crate::lifecycle::{ShutdownTokens, Worker};
-use crate::{Registry, services_changed};
+use crate::{StateReceiver, services_changed};
 
 /// How often to determine which nodes are live; this also happens after each change of the registry.
 const REASSIGN_INTERVAL: Duration = Duration::from_secs(2);
@@ -58,7 +58,7 @@ impl Default for Options {
 /// The ports of the checker.
 pub struct Ports {
     /// The control state.
-    pub registry: Registry,
+    pub control_state: StateReceiver,
     /// Where changes are proposed.
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// Which nodes are live, and which of them is this one.
@@ -66,7 +66,7 @@ pub struct Ports {
     /// The other nodes, for second opinions.
     pub neighbours: Arc<dyn HealthPeers>,
     /// The state of instances that send heartbeats.
-    pub leases: leases::Handle,
+    pub heartbeats: heartbeats::Handle,
     /// Calls the instances.
     pub outbound: Outbound,
     /// The source of time.
@@ -84,7 +84,7 @@ impl Options {
     /// Its metrics are registered already.
     pub fn build(self, ports: Ports) -> Result<(HealthChecker, Handle), prometheus::Error> {
         let metrics = Metrics::register(&ports.metrics)?;
-        let handle = Handle::new(ports.registry.clone(), ports.leases.clone());
+        let handle = Handle::new(ports.control_state.clone(), ports.heartbeats.clone());
         let protection = Protection::register(&ports.metrics)?;
         let checker = HealthChecker {
             concurrency: self.concurrency,
@@ -179,7 +179,7 @@ impl HealthChecker {
     fn assign(&mut self) {
         let live = self.live();
         let me = self.ports.cluster.node_id();
-        let mut state = self.ports.registry.borrow().clone();
+        let mut state = self.ports.control_state.borrow().clone();
         let services = state.services.clone();
         self.assigned = State { services, restore_hold: state.restore_hold, ..State::default() };
         if state.restore_hold.is_some() {
@@ -339,7 +339,7 @@ impl Worker for HealthChecker {
     /// Runs until `tokens.soft` is cancelled. Checks under way are then dropped: another node takes them
     /// over.
     async fn run(mut self, tokens: ShutdownTokens) {
-        let mut registry = self.ports.registry.clone();
+        let mut control_state = self.ports.control_state.clone();
         let mut reassign = tokio::time::interval(REASSIGN_INTERVAL);
         reassign.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut changed = None;
@@ -352,7 +352,7 @@ impl Worker for HealthChecker {
             tokio::select! {
                 () = tokens.soft.cancelled() => return,
                 _ = reassign.tick() => self.assign(),
-                true = async { registry.wait_for(has_changed).await.is_ok() }, if changed.is_none() => {
+                true = async { control_state.wait_for(has_changed).await.is_ok() }, if changed.is_none() => {
                     changed = Some(Box::pin(tokio::time::sleep(DEBOUNCE)));
                 }
                 () = pending_or(&mut changed) => {

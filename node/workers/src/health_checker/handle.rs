@@ -8,8 +8,8 @@ use hub_core::port::{CheckReport, CheckResult, HealthReports};
 use hub_core::registry::{CheckKind, checker_of};
 use parking_lot::Mutex;
 
-use crate::Registry;
-use crate::leases;
+use crate::StateReceiver;
+use crate::heartbeats;
 
 /// One checked instance.
 pub(super) type InstanceKey = (ServiceName, InstanceId);
@@ -19,8 +19,8 @@ pub(super) type InstanceKey = (ServiceName, InstanceId);
 pub struct Handle(Arc<Shared>);
 
 struct Shared {
-    registry: Registry,
-    leases: leases::Handle,
+    control_state: StateReceiver,
+    heartbeats: heartbeats::Handle,
     latest: Mutex<LatestResults>,
 }
 
@@ -31,8 +31,8 @@ struct LatestResults {
 }
 
 impl Handle {
-    pub(super) fn new(registry: Registry, leases: leases::Handle) -> Self {
-        Self(Arc::new(Shared { registry, leases, latest: Mutex::default() }))
+    pub(super) fn new(control_state: StateReceiver, heartbeats: heartbeats::Handle) -> Self {
+        Self(Arc::new(Shared { control_state, heartbeats, latest: Mutex::default() }))
     }
 
     pub(super) fn record(&self, key: InstanceKey, result: CheckResult) {
@@ -51,12 +51,12 @@ impl Handle {
 
 impl HealthReports for Handle {
     fn reports(&self, name: &ServiceName) -> BTreeMap<InstanceId, CheckReport> {
-        let Some(service) = self.0.registry.borrow().services.get(name).cloned() else {
+        let Some(service) = self.0.control_state.borrow().services.get(name).cloned() else {
             return BTreeMap::new();
         };
         match service.health_check.kind {
             CheckKind::None => return BTreeMap::new(),
-            CheckKind::Ttl => return self.0.leases.reports(&service),
+            CheckKind::Ttl => return self.0.heartbeats.reports(&service),
             CheckKind::Http | CheckKind::Tcp => {}
         }
         let latest = self.0.latest.lock();

@@ -14,8 +14,8 @@ use tokio::sync::Semaphore;
 use super::handle::Handle;
 use super::probe::probe;
 use super::schedule::Suspect;
-use crate::Registry;
-use crate::leases;
+use crate::StateReceiver;
+use crate::heartbeats;
 
 /// The time that a neighbour may need beyond the timeout of its own check.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
@@ -71,25 +71,30 @@ pub(super) async fn second_opinion(
 
 /// Gives opinions and the last results to other nodes, and accepts the heartbeats that they pass on.
 pub struct LocalHealthResponder {
-    registry: Registry,
+    control_state: StateReceiver,
     outbound: Outbound,
-    leases: leases::Handle,
+    heartbeats: heartbeats::Handle,
     reports: Handle,
     permits: Semaphore,
 }
 
 impl LocalHealthResponder {
-    /// Answers from the checks and the leases of this node.
+    /// Answers from the checks and the heartbeats of this node.
     #[must_use]
-    pub fn new(registry: Registry, outbound: Outbound, leases: leases::Handle, reports: Handle) -> Self {
-        Self { registry, outbound, leases, reports, permits: Semaphore::new(MAX_CONCURRENT_CHECKS) }
+    pub fn new(
+        control_state: StateReceiver,
+        outbound: Outbound,
+        heartbeats: heartbeats::Handle,
+        reports: Handle,
+    ) -> Self {
+        Self { control_state, outbound, heartbeats, reports, permits: Semaphore::new(MAX_CONCURRENT_CHECKS) }
     }
 }
 
 #[async_trait]
 impl HealthResponder for LocalHealthResponder {
     fn heartbeat(&self, service: &ServiceName, instance: &InstanceId) -> Result<(), HeartbeatError> {
-        self.leases.accept(service, instance)
+        self.heartbeats.accept(service, instance)
     }
 
     fn last_checks(&self, service: &ServiceName) -> BTreeMap<InstanceId, CheckResult> {
@@ -98,7 +103,7 @@ impl HealthResponder for LocalHealthResponder {
     }
 
     async fn check(&self, service: &ServiceName, instance: &InstanceId, url: &str) -> Option<Health> {
-        let found = self.registry.borrow().services.get(service).cloned()?;
+        let found = self.control_state.borrow().services.get(service).cloned()?;
         let registered = found.instances.get(instance).filter(|registered| *registered.url == *url)?;
         if !found.health_check.is_active() {
             return None;

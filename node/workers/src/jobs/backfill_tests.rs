@@ -56,7 +56,7 @@ async fn with_hub(backlog: BacklogLimits, test: impl AsyncFnOnce(&Hub)) {
         store: embedded.store.clone(),
         backfills: embedded.store.clone(),
         control: control.clone(),
-        registry: control.state.subscribe(),
+        control_state: control.state.subscribe(),
         is_delivering: Arc::new(|| true),
         max_age: TIMEOUT.into(),
         clock: embedded.clock.clone(),

@@ -21,8 +21,8 @@ use super::page::PageRunner;
 use crate::failure_log::log_failure;
 
 /// How long after a page was noted its messages may be worked on. Most pages take a second.
-const PAGE_LEASE: Duration = Duration::from_secs(3);
-/// How long a new leader leaves a page alone that an earlier one has noted: longer than [`PAGE_LEASE`].
+const PAGE_WINDOW: Duration = Duration::from_secs(3);
+/// How long a new leader leaves a page alone that an earlier one has noted: longer than [`PAGE_WINDOW`].
 const TAKEOVER_DELAY: Duration = Duration::from_secs(4);
 /// Time limit for reads of the store, and for a report to the cluster.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ pub(super) struct JobRunner<'a> {
 
 /// This runner's knowledge of the noted page.
 #[derive(Clone, Copy)]
-struct PageLease {
+struct NotedPage {
     /// When the runner noted it; `None` if an earlier leader did.
     at: Option<Instant>,
     is_indeterminate: bool,
@@ -62,19 +62,19 @@ impl<'a> JobRunner<'a> {
             log_failure!(job = %self.id, %error, "a job cannot go on yet");
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
-        let mut lease = PageLease { at: None, is_indeterminate: true };
+        let mut noted_page = NotedPage { at: None, is_indeterminate: true };
         let mut pacer = Pacer::new(self.per_second, self.ports.clock.instant());
         let mut reader = PageReader::new(self.ports);
         if self.job().is_some_and(|job| !job.page.is_empty()) {
             tokio::time::sleep(TAKEOVER_DELAY).await;
         }
         while let Some(job) = self.job() {
-            match self.step(&job, lease, &mut pacer, &mut reader).await {
+            match self.step(&job, noted_page, &mut pacer, &mut reader).await {
                 Ok(Some(progress)) => {
                     let is_indeterminate = !progress.unfinished.is_empty();
                     // A page that was only taken over has not failed.
-                    let has_failed = is_indeterminate && lease.at.is_some();
-                    lease = PageLease { at: Some(self.ports.clock.instant()), is_indeterminate };
+                    let has_failed = is_indeterminate && noted_page.at.is_some();
+                    noted_page = NotedPage { at: Some(self.ports.clock.instant()), is_indeterminate };
                     let is_waiting = progress.waits_for.is_some();
                     self.report(progress).await;
                     if has_failed {
@@ -108,7 +108,7 @@ impl<'a> JobRunner<'a> {
     async fn step(
         &self,
         job: &Job,
-        lease: PageLease,
+        noted_page: NotedPage,
         pacer: &mut Pacer,
         reader: &mut PageReader<'_>,
     ) -> Result<Option<JobProgress>, StoreError> {
@@ -135,7 +135,7 @@ impl<'a> JobRunner<'a> {
             let progress = JobProgress { next, cursor, deferred, waits_for, ..blank.clone() };
             return Ok((progress != blank).then_some(progress));
         }
-        let Some(at) = lease.at else {
+        let Some(at) = noted_page.at else {
             // Noting it again proves that this node still leads.
             return Ok(Some(JobProgress { unfinished: job.page.to_vec(), ..blank }));
         };
@@ -143,8 +143,8 @@ impl<'a> JobRunner<'a> {
         let batches = BatchRunner {
             ports: self.ports,
             job,
-            is_indeterminate: lease.is_indeterminate,
-            deadline: at + PAGE_LEASE,
+            is_indeterminate: noted_page.is_indeterminate,
+            deadline: at + PAGE_WINDOW,
         };
         let (counts, unfinished) = PageRunner { batches, turn: self.turn }.process(sequences, pacer).await;
         let at = self.ports.clock.now();

@@ -52,7 +52,7 @@ impl MarkerWriter {
         retention: Reloadable<Duration>,
         registry: &prometheus::Registry,
     ) -> Result<(Self, Markers), prometheus::Error> {
-        let state = ports.registry.clone();
+        let state = ports.control_state.clone();
         registry.register(Box::new(PullingGauge::new(
             "hub_postgres_data_loss",
             "1 if PostgreSQL has lost writes, until an operator acknowledges that",
@@ -85,7 +85,7 @@ impl MarkerWriter {
         let mut waiting: Vec<_> = std::iter::from_fn(|| requests.try_recv().ok()).collect();
 
         ports.control.read_barrier(ports.deadline()).await?;
-        let mut previous = ports.registry.borrow().database.marker;
+        let mut previous = ports.control_state.borrow().database.marker;
         // The store refuses all other calls to a database that lacks the marker.
         if let Some(newest) = previous
             && let MarkerStatus::Missing { since } =
@@ -146,7 +146,7 @@ impl MarkerWriter {
     async fn report_lost_messages(&self, since: Timestamp) -> Result<(), StepError> {
         let ports = &self.shared.ports;
         let since = since.min(self.shared.retained_since());
-        let transactions = ports.registry.borrow().transactions.all().clone();
+        let transactions = ports.control_state.borrow().transactions.all().clone();
 
         let mut messages = Vec::new();
         for transaction in transactions.values() {

@@ -35,10 +35,10 @@ impl<'a> EndAnnouncer<'a> {
 
     /// Announces each saga as soon as it ends. Returns when the node ends.
     pub(super) async fn run(&self) {
-        let mut registry = self.ports.registry.clone();
-        registry.mark_changed();
+        let mut control_state = self.ports.control_state.clone();
+        control_state.mark_changed();
 
-        while registry.changed().await.is_ok() {
+        while control_state.changed().await.is_ok() {
             retry("store the end messages of sagas", || self.catch_up()).await;
         }
     }
@@ -47,7 +47,7 @@ impl<'a> EndAnnouncer<'a> {
     pub(super) async fn catch_up(&self) -> Result<(), StepError> {
         let mut announced = self.announced.lock().await;
         let current = {
-            let state = self.ports.registry.borrow();
+            let state = self.ports.control_state.borrow();
             AnnouncedSagas { sagas: state.sagas.clone(), rewound_at: state.database.rewound_at }
         };
         if announced.rewound_at != current.rewound_at {
@@ -72,7 +72,7 @@ impl<'a> EndAnnouncer<'a> {
 
     fn message(&self, saga: &Saga) -> Option<NewMessage> {
         let target = &saga.definition.on_end.as_ref()?.target;
-        let formats = self.ports.registry.borrow().formats;
+        let formats = self.ports.control_state.borrow().formats;
         saga.end_message(self.ports.clock.now(), self.ports.max_age(target), formats)
     }
 

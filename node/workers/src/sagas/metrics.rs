@@ -11,7 +11,7 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, IntCounterVec, IntGauge, IntGaugeVec, Opts, register_int_counter_vec_with_registry};
 
-use crate::Registry;
+use crate::StateReceiver;
 use crate::driver::Ports;
 
 pub(super) struct Metrics {
@@ -33,7 +33,7 @@ impl Metrics {
             ended.with_label_values(&[outcome.into_str()]);
         }
         registry.register(Box::new(Gauges {
-            state: ports.registry.clone(),
+            state: ports.control_state.clone(),
             clock: Arc::clone(&ports.clock),
             open: IntGaugeVec::new(
                 Opts::new(
@@ -57,7 +57,7 @@ impl Metrics {
 }
 
 struct Gauges {
-    state: Registry,
+    state: StateReceiver,
     clock: Arc<dyn Clock>,
     open: IntGaugeVec,
     waiting: IntGauge,

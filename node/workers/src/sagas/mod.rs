@@ -100,7 +100,7 @@ impl SagaDriver {
         earlier: &Archived,
         ends: &EndAnnouncer<'_>,
     ) -> Result<Archived, StepError> {
-        let state = self.ports.registry.borrow().clone();
+        let state = self.ports.control_state.borrow().clone();
         self.ports.await_copy().await;
 
         let rewound_at = state.database.rewound_at;
@@ -123,7 +123,7 @@ impl SagaDriver {
         if !new.is_empty() || !old.is_empty() {
             self.markers.record().await?;
         }
-        if self.ports.registry.borrow().database.rewound_at == rewound_at {
+        if self.ports.control_state.borrow().database.rewound_at == rewound_at {
             for batch in old.chunks(ARCHIVE_BATCH) {
                 self.ports.propose(Command::Saga(SagaCommand::Forget { ids: batch.to_vec() })).await?;
             }

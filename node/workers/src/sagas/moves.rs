@@ -114,7 +114,7 @@ impl MoveRunner {
     /// Returns the next instruction if that is known without a read.
     async fn send(&self, saga: &Saga) -> Result<Option<Instruction>, StoreError> {
         let ports = &self.ports;
-        let formats = ports.registry.borrow().formats;
+        let formats = ports.control_state.borrow().formats;
         let message = saga
             .step()
             .and_then(|step| saga.message(ports.clock.now(), ports.max_age(&step.target), formats));
@@ -134,7 +134,7 @@ impl MoveRunner {
     }
 
     async fn read_instruction(&self, saga: &Saga) -> Result<Instruction, StepError> {
-        let Ports { registry, control, .. } = &self.ports;
+        let Ports { control_state, control, .. } = &self.ports;
         let instruction = self.instruction_from_store(saga).await?;
 
         if matches!(instruction, Instruction::Report(_)) && self.markers.is_active() {
@@ -149,7 +149,7 @@ impl MoveRunner {
         if instruction == Instruction::Send {
             // The message is missing. Another leader may have finished this move long ago.
             control.read_barrier(self.ports.deadline()).await?;
-            if registry.borrow().sagas.get(saga.id).is_none_or(|current| **current != *saga) {
+            if control_state.borrow().sagas.get(saga.id).is_none_or(|current| **current != *saga) {
                 return Ok(Instruction::Stop);
             }
         }

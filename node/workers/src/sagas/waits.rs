@@ -52,7 +52,7 @@ async fn await_database(ports: &Ports, markers: &Markers) {
 
 /// The first batch of the sagas whose waits end by this time.
 fn due_by(ports: &Ports, time: Timestamp) -> Vec<SagaId> {
-    let state = ports.registry.borrow();
+    let state = ports.control_state.borrow();
     let due = state.sagas.waiting().take_while(|(end, _)| *end <= time);
     due.take(BATCH_SIZE).map(|(_, id)| id).collect()
 }

@@ -9,7 +9,7 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounterVec, IntGaugeVec, Opts, register_int_counter_vec_with_registry};
 
-use crate::Registry;
+use crate::StateReceiver;
 
 const FIRED: &str = "fired";
 
@@ -20,7 +20,7 @@ pub(super) struct Metrics {
 impl Metrics {
     pub(super) fn register(
         registry: &prometheus::Registry,
-        state: Registry,
+        state: StateReceiver,
     ) -> Result<Self, prometheus::Error> {
         let runs = register_int_counter_vec_with_registry!(
             "hub_schedule_runs_total",
@@ -69,7 +69,7 @@ impl Metrics {
 }
 
 struct LastRuns {
-    state: Registry,
+    state: StateReceiver,
     gauge: IntGaugeVec,
     /// Allows one reader at a time.
     update_lock: Mutex<()>,

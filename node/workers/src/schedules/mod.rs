@@ -45,7 +45,7 @@ impl ScheduleDriver {
         registry: &prometheus::Registry,
     ) -> Result<Self, prometheus::Error> {
         Ok(Self {
-            metrics: Metrics::register(registry, ports.registry.clone())?,
+            metrics: Metrics::register(registry, ports.control_state.clone())?,
             ports: Arc::new(ports),
             limiter: Arc::new(limiter),
         })
@@ -115,7 +115,7 @@ async fn record_next_run(
 }
 
 async fn skip_reason(ports: &Ports, schedule: &Schedule) -> Result<Option<SkipReason>, StoreError> {
-    let denial = ports.registry.borrow().access.template_denial(&schedule.definition.message);
+    let denial = ports.control_state.borrow().access.template_denial(&schedule.definition.message);
     if ports.stats.enforce(denial).is_err() {
         return Ok(Some(SkipReason::Denied));
     }
@@ -148,9 +148,9 @@ async fn send(ports: Arc<Ports>, firing: Arc<Firing>, dead: UnboundedSender<Dead
     let target = &firing.definition.message.target;
     let store = || async {
         let mut message = firing.to_message(ports.clock.moment(), ports.max_age(target));
-        ports.registry.borrow().apply_ordering(&mut message);
+        ports.control_state.borrow().apply_ordering(&mut message);
         if firing.definition.is_publication {
-            ports.registry.borrow().mark_publication(&mut message);
+            ports.control_state.borrow().mark_publication(&mut message);
         }
 
         // Later messages of its key would pass a dead letter `backlog_full`.

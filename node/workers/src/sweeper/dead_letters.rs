@@ -100,7 +100,7 @@ impl DeadLetterRetention {
     }
 
     fn is_enforced(&mut self, ports: &Ports) -> bool {
-        match enforcement(&ports.registry.borrow(), ports.clock.now()) {
+        match enforcement(&ports.control_state.borrow(), ports.clock.now()) {
             Enforcement::Now => true,
             Enforcement::Later => false,
             Enforcement::At(at) => {

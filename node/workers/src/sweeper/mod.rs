@@ -16,7 +16,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 
 use self::dead_letters::DeadLetterRetention;
-use super::Registry;
+use super::StateReceiver;
 use super::dead_letter_log;
 use super::failure_log::log_failure;
 use crate::control_port::LeaderView;
@@ -81,11 +81,11 @@ pub struct Ports {
     pub transactions: Arc<dyn TransactionStore>,
     /// The leader of the messages, if a group stores them: a new leader sweeps at once.
     pub leadership: Option<watch::Receiver<LeaderView>>,
-    /// Whether results of attempts wait for the store. A sweep ends expired leases, and the store then
+    /// Whether results of attempts wait for the store. A sweep ends expired claims, and the store then
     /// ignores such a result.
     pub has_pending_results: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The control state.
-    pub registry: Registry,
+    pub control_state: StateReceiver,
     /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// Where metrics are registered.
@@ -172,7 +172,7 @@ impl MessageSweeper {
                 () = wait_for_leadership(&mut leadership) => {}
             }
             // Restored messages stay unchanged until an operator has checked them.
-            if self.ports.registry.borrow().restore_hold.is_some() {
+            if self.ports.control_state.borrow().restore_hold.is_some() {
                 delay = self.options.max_interval;
                 continue;
             }
@@ -200,7 +200,7 @@ impl MessageSweeper {
     }
 
     async fn sweep(&self, limit: u32) -> Result<SweepReport, StoreError> {
-        let services = self.ports.registry.borrow().services.clone();
+        let services = self.ports.control_state.borrow().services.clone();
         let registered = move |name: &ServiceName| services.contains_key(name);
         let deadline = self.ports.clock.instant() + SWEEP_TIMEOUT;
         let retention = *self.options.retention.get();

@@ -61,7 +61,7 @@ impl AuditLog for FakeAuditLog {
 
 /// Ports over a store with these dead letters, and the sender of the control state.
 pub(super) fn ports(dead: BTreeMap<MessageId, DeadLetter>) -> (Arc<FakeStore>, watch::Sender<State>, Ports) {
-    let (registry, state) = watch::channel(State::default());
+    let (control_state, state) = watch::channel(State::default());
     let store = Arc::new(FakeStore { dead: dead.into(), ..FakeStore::default() });
     let ports = Ports {
         store: Arc::clone(&store) as _,
@@ -69,11 +69,11 @@ pub(super) fn ports(dead: BTreeMap<MessageId, DeadLetter>) -> (Arc<FakeStore>, w
         transactions: Arc::<Store>::default(),
         leadership: None,
         has_pending_results: Arc::new(|| false),
-        registry: state,
+        control_state: state,
         clock: Arc::new(HubClock::paused()),
         metrics: prometheus::Registry::new(),
     };
-    (store, registry, ports)
+    (store, control_state, ports)
 }
 
 /// Tells `calls` of every sweep, and returns the prepared reports, then empty ones.
@@ -95,7 +95,7 @@ fn sweeping_store(
 struct Harness {
     sweeps: mpsc::UnboundedReceiver<bool>,
     leadership: watch::Sender<LeaderView>,
-    registry: watch::Sender<State>,
+    control_state: watch::Sender<State>,
     metrics: prometheus::Registry,
     transactions: Arc<Store>,
     forgotten: Arc<FakeAuditLog>,
@@ -109,7 +109,7 @@ impl Harness {
         let (calls, sweeps) = mpsc::unbounded_channel();
         let (leadership, seen) =
             watch::channel(LeaderView { leadership: Leadership::default(), leaderless_since: None });
-        let (registry, state) = watch::channel(State::default());
+        let (control_state, state) = watch::channel(State::default());
         let metrics = prometheus::Registry::new();
         let forgotten = Arc::<FakeAuditLog>::default();
         let transactions = Arc::<Store>::default();
@@ -119,7 +119,7 @@ impl Harness {
             audit: Arc::clone(&forgotten) as _,
             leadership: Some(seen),
             has_pending_results: Arc::new(|| false),
-            registry: state,
+            control_state: state,
             clock: Arc::new(HubClock::paused()),
             metrics: metrics.clone(),
         };
@@ -136,7 +136,7 @@ impl Harness {
         let soft = CancellationToken::new();
         let mut running = tokio::task::JoinSet::new();
         running.spawn(sweeper.run(ShutdownTokens { soft: soft.clone(), hard: CancellationToken::new() }));
-        Self { sweeps, leadership, registry, metrics, forgotten, transactions, soft, running }
+        Self { sweeps, leadership, control_state, metrics, forgotten, transactions, soft, running }
     }
 
     /// The next sweep: whether it saw `combat` as registered.
@@ -163,7 +163,7 @@ impl Harness {
 async fn sweeps_at_once_when_it_comes_to_lead() {
     let mut harness = Harness::start(vec![]);
     assert!(!harness.swept().await, "the first sweep comes by itself");
-    harness.registry.send_modify(|state| {
+    harness.control_state.send_modify(|state| {
         let service = crate::delivery::tests::service("combat", &[]);
         state.services.insert(service.name.clone(), Arc::new(service));
     });
@@ -224,10 +224,10 @@ async fn does_not_rest_while_there_are_more_old_records() {
 async fn a_restored_cluster_keeps_everything_until_it_is_resumed() {
     let mut harness = Harness::start(vec![]);
     let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });
-    harness.registry.send_modify(|state| state.restore_hold = restore_hold);
+    harness.control_state.send_modify(|state| state.restore_hold = restore_hold);
     harness.lead(1, true);
     assert!(tokio::time::timeout(Duration::from_millis(300), harness.sweeps.recv()).await.is_err());
-    harness.registry.send_modify(|state| state.restore_hold = None);
+    harness.control_state.send_modify(|state| state.restore_hold = None);
     harness.lead(2, true);
     harness.swept().await;
     harness.finish().await;

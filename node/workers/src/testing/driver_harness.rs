@@ -62,7 +62,7 @@ impl DriverHarness {
         let copy = FakeCopy::new();
         let ports = Ports {
             stats: Recorder::new(embedded.clock.clone()),
-            registry: control.state.subscribe(),
+            control_state: control.state.subscribe(),
             control: control.clone(),
             copy: copy.clone(),
             store: embedded.store.clone(),

@@ -205,7 +205,7 @@ impl MessageStore for FakeStore {
         None
     }
 
-    async fn count_leases(&self, _: &ServiceName) -> Result<FlowCounts, StoreError> {
+    async fn count_claims(&self, _: &ServiceName) -> Result<FlowCounts, StoreError> {
         Ok(FlowCounts::default())
     }
 

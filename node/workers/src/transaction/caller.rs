@@ -26,7 +26,7 @@ use tracing::Instrument;
 
 use super::limiter::{BreakerBypass, CallLimiter, CallLimiters, CallSlot};
 use super::metrics::Metrics;
-use crate::Registry;
+use crate::StateReceiver;
 use crate::breaker::{self, CallGuard, EarlierAttempts};
 
 /// The timeout of a call that does not set one.
@@ -139,7 +139,7 @@ impl UnclearResponses {
 
 /// Calls participants.
 pub(super) struct ParticipantCaller {
-    pub(super) registry: Registry,
+    pub(super) control_state: StateReceiver,
     pub(super) outbound: Outbound,
     pub(super) breakers: breaker::Handle,
     pub(super) clock: Arc<dyn Clock>,
@@ -259,12 +259,12 @@ impl ParticipantCaller {
     /// Waits before the decision is sent to a branch again. The wait ends early if a removed service
     /// registers again.
     pub(super) async fn wait_before_resend(&self, service: &ServiceName, delay: Duration) {
-        let mut registry = self.registry.clone();
+        let mut control_state = self.control_state.clone();
         let registered_at = |state: &State| state.services.get(service).map(|found| found.created_at);
-        let before = registered_at(&registry.borrow_and_update());
+        let before = registered_at(&control_state.borrow_and_update());
         let returned = async {
             let is_back = |state: &State| registered_at(state).is_some_and(|now| Some(now) != before);
-            if registry.wait_for(is_back).await.is_err() {
+            if control_state.wait_for(is_back).await.is_err() {
                 // The state channel closes only when the node ends.
                 tokio::time::sleep(Duration::MAX).await;
             }
@@ -337,7 +337,7 @@ impl ParticipantCaller {
     }
 
     fn service(&self, name: &ServiceName) -> Result<Arc<Service>, Unregistered> {
-        self.registry.borrow().services.get(name).cloned().ok_or(Unregistered)
+        self.control_state.borrow().services.get(name).cloned().ok_or(Unregistered)
     }
 
     /// Makes one request, once there is a slot for it and the breaker lets it through. Calls to participants
@@ -469,7 +469,7 @@ impl ParticipantCaller {
 
     /// Why this participant may get no new work, as shown to operators; `None` if it may.
     fn withdrawal_reason(&self, name: &ServiceName) -> Option<&'static str> {
-        match self.registry.borrow().services.get(name) {
+        match self.control_state.borrow().services.get(name) {
             None => Some(UNREGISTERED),
             Some(service) => service.paused.then_some("the service is paused"),
         }
@@ -484,7 +484,7 @@ impl ParticipantCaller {
         if withdrawn.is_some() {
             return withdrawn;
         }
-        let service = self.registry.borrow().services.get(name).cloned()?;
+        let service = self.control_state.borrow().services.get(name).cloned()?;
         if !service.instances.values().any(Instance::is_available) {
             Some("the service has no healthy instance")
         } else {
@@ -498,7 +498,7 @@ impl ParticipantCaller {
         if !matches!(self.breakers.limit(service).gate, Gate::BlockedUntil(_)) {
             return false;
         }
-        let state = self.registry.borrow();
+        let state = self.control_state.borrow();
         let phase = state.breakers.get(&service.name).map(|record| &record.phase);
         !matches!(phase, Some(Phase::Open { retry_at, .. }) if *retry_at <= self.clock.now())
     }
@@ -508,7 +508,8 @@ impl ParticipantCaller {
         let is_forced = |state: &State| {
             state.breakers.get(&service.name).is_some_and(|record| record.mode == Mode::ForcedOpen)
         };
-        !matches!(self.breakers.limit(service).gate, Gate::Allow(_)) && !is_forced(&self.registry.borrow())
+        !matches!(self.breakers.limit(service).gate, Gate::Allow(_))
+            && !is_forced(&self.control_state.borrow())
     }
 
     /// Asks the cluster for the probe of an open breaker, if one is due. The next call is then the probe,

@@ -149,7 +149,7 @@ impl<'a> CheckBacks<'a> {
 
     fn start(&mut self, CheckBack { held, path, .. }: CheckBack) {
         let caller = self.caller;
-        let revision = self.ports.registry.borrow().revision;
+        let revision = self.ports.control_state.borrow().revision;
         self.in_progress.insert(held.id);
         self.tasks.push(Box::pin(async move {
             let response = caller.check_back(&held, &path).await;
@@ -230,7 +230,7 @@ impl<'a> CheckBacks<'a> {
     /// only if it was silent, because some services do that all the time.
     fn last_attempt(&self, held: &HeldMessage) -> Option<&Undecided> {
         let last = self.undecided.get(&held.id)?;
-        let state = self.ports.registry.borrow();
+        let state = self.ports.control_state.borrow();
         let changed = match last.response {
             CallResult::NoResponse(_) => state.recoveries.get(&held.sender).map(|recovery| recovery.revision),
             CallResult::Response { .. } | CallResult::Unclear { .. } => {

@@ -14,7 +14,7 @@ use super::caller::ParticipantCaller;
 use super::held::HeldMessageResolver;
 use super::metrics::Metrics;
 use super::session::Session;
-use crate::Registry;
+use crate::StateReceiver;
 use crate::breaker;
 use crate::failure_log::log_failure;
 use crate::lifecycle::{ShutdownTokens, Worker};
@@ -30,7 +30,7 @@ pub struct Ports {
     /// This node.
     pub node: NodeId,
     /// The control state.
-    pub registry: Registry,
+    pub control_state: StateReceiver,
     /// Proposes commands, and names the leader.
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// Held messages, and the archive.
@@ -66,7 +66,7 @@ impl Ports {
     /// Its metrics are registered already.
     pub fn build(self) -> Result<Coordinator, prometheus::Error> {
         let caller = ParticipantCaller {
-            registry: self.registry.clone(),
+            control_state: self.control_state.clone(),
             outbound: self.outbound.clone(),
             breakers: self.breakers.clone(),
             clock: Arc::clone(&self.clock),
@@ -94,7 +94,7 @@ impl Coordinator {
             let leading = async {
                 self.wait_until(|state| !state.transactions_paused()).await;
                 self.confirm_leadership().await;
-                let rewound_at = self.ports.registry.borrow().database.rewound_at;
+                let rewound_at = self.ports.control_state.borrow().database.rewound_at;
                 let session = Session::new(&self.ports, &self.caller, seen.term);
                 let resolver = HeldMessageResolver::new(&self.ports, &self.caller);
                 tokio::select! {
@@ -130,8 +130,8 @@ impl Coordinator {
     }
 
     async fn wait_until(&self, is_met: impl FnMut(&State) -> bool) {
-        let mut registry = self.ports.registry.clone();
-        if registry.wait_for(is_met).await.is_err() {
+        let mut control_state = self.ports.control_state.clone();
+        if control_state.wait_for(is_met).await.is_err() {
             // The state channel closes only when the node ends.
             tokio::time::sleep(Duration::MAX).await;
         }

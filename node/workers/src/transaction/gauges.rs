@@ -12,11 +12,11 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, IntGauge, IntGaugeVec, Opts};
 
-use crate::Registry;
+use crate::StateReceiver;
 
 /// Exports the state as metrics.
 pub struct TransactionGauges {
-    state: Registry,
+    state: StateReceiver,
     clock: Arc<dyn Clock>,
     in_doubt: IntGauge,
     oldest: Gauge,
@@ -30,7 +30,7 @@ impl TransactionGauges {
     ///
     /// # Errors
     /// Never in practice: the names are valid.
-    pub fn new(state: Registry, clock: Arc<dyn Clock>) -> Result<Self, prometheus::Error> {
+    pub fn new(state: StateReceiver, clock: Arc<dyn Clock>) -> Result<Self, prometheus::Error> {
         Ok(Self {
             state,
             clock,

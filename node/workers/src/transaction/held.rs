@@ -146,7 +146,7 @@ impl Scanner<'_> {
         id: TransactionId,
         now: Timestamp,
     ) -> Result<Option<HoldResolution>, StoreError> {
-        let existing = self.ports.registry.borrow().transactions.get(id).cloned();
+        let existing = self.ports.control_state.borrow().transactions.get(id).cloned();
         let resolution = match existing {
             Some(transaction) => hold_resolution(&transaction, held.id),
             None if self.lost.get(&held.id).is_some_and(|again| *again > now) => None,

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::Registry;
+use crate::StateReceiver;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
 type Waiters = HashMap<Uuid, Arc<Notify>>;
@@ -21,7 +21,7 @@ type Waiters = HashMap<Uuid, Arc<Notify>>;
 /// Where clients wait. Cheap to clone.
 #[derive(Clone)]
 pub struct LocalNotifier {
-    state: Registry,
+    state: StateReceiver,
     waiters: Arc<Mutex<Waiters>>,
 }
 
@@ -35,7 +35,7 @@ struct Waiter<'a> {
 impl LocalNotifier {
     /// Starts with no waiting clients.
     #[must_use]
-    pub fn new(state: Registry) -> Self {
+    pub fn new(state: StateReceiver) -> Self {
         Self { state, waiters: Arc::default() }
     }
 

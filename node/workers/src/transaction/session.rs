@@ -130,10 +130,10 @@ impl<'a> Session<'a> {
 
     /// Runs until it is dropped, or the state channel closes.
     pub(super) async fn run(mut self) {
-        let mut registry = self.ports.registry.clone();
+        let mut control_state = self.ports.control_state.clone();
         loop {
             let (transactions, revision) = {
-                let state = registry.borrow_and_update();
+                let state = control_state.borrow_and_update();
                 (state.transactions.clone(), state.revision)
             };
             self.revision = revision;
@@ -148,7 +148,7 @@ impl<'a> Session<'a> {
                         self.on_completion(completion);
                     }
                 }
-                changed = registry.changed() => if changed.is_err() {
+                changed = control_state.changed() => if changed.is_err() {
                     return;
                 },
                 () = tokio::time::sleep(wait) => {}
@@ -255,7 +255,7 @@ impl<'a> Session<'a> {
     }
 
     fn may_be_decided(&self, transaction: &Transaction) -> bool {
-        self.ports.registry.borrow().may_be_decided(transaction, self.term)
+        self.ports.control_state.borrow().may_be_decided(transaction, self.term)
     }
 
     /// Looks for the decision on a transaction that was open when the cluster was recovered or restored.

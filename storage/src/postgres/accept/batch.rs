@@ -50,8 +50,8 @@ pub(super) struct PendingRow {
     pub(super) mode: AcceptMode,
     /// Whether it is written as a dead letter, because it is a denied copy, or its backlog is full.
     pub(super) is_dead_letter: bool,
-    /// The lease of the claim written with the message, if a slot was free.
-    pub(super) lease: Option<Duration>,
+    /// The duration of the claim written with the message, if a slot was free.
+    pub(super) claim_duration: Option<Duration>,
     /// How long the sweeper leaves publishing to this node.
     pub(super) publish_grace: Option<Duration>,
     pub(super) outcome: Option<RowOutcome>,
@@ -129,7 +129,7 @@ impl Batch {
                         is_dead_letter: message.is_denied(),
                         message,
                         mode: unit.mode,
-                        lease: None,
+                        claim_duration: None,
                         publish_grace: None,
                         outcome: None,
                     });

@@ -148,12 +148,14 @@ fn reserve(inner: &Inner, batch: &mut Batch, now: Timestamp) {
         .filter(|row| row.outcome.is_none() && !row.is_dead_letter && row.message.may_start(now))
     {
         let (target, flow) = (&row.message.target, inner.flow_index.flow(row.flow));
-        match &ports.outbox {
+        match &ports.publisher {
             // It waits for its promotion.
             _ if row.message.ordering_key.is_some() => {}
-            Some(outbox) if !inner.bypasses_broker(target) => row.publish_grace = outbox.reserve(target),
+            Some(publisher) if !inner.bypasses_broker(target) => {
+                row.publish_grace = publisher.reserve(target)
+            }
             None if inner.schedulers.may_start_at_once(target, flow, database_now) => {
-                row.lease = ports.slots.try_reserve(target, row.message.bytes());
+                row.claim_duration = ports.slots.try_reserve(target, row.message.bytes());
             }
             Some(_) | None => {}
         }
@@ -335,7 +337,9 @@ fn abandon(inner: &Inner, batch: &mut Batch, started: Timestamp, unknown: bool) 
     let mut unused = Vec::new();
     for row in &mut batch.rows {
         unused.extend(
-            row.lease.filter(|_| unknown).map(|lease| inserted_claim(inner, row, started, lease).into()),
+            row.claim_duration
+                .filter(|_| unknown)
+                .map(|claim_duration| inserted_claim(inner, row, started, claim_duration).into()),
         );
         if unknown && row.publish_grace.is_some() {
             inner.unpublished.add(row.message.id, &row.message.target, inner.ports.clock.instant());
@@ -347,34 +351,34 @@ fn abandon(inner: &Inner, batch: &mut Batch, started: Timestamp, unknown: bool) 
 
 fn release_reservation(inner: &Inner, row: &mut PendingRow) {
     let target = &row.message.target;
-    if row.lease.take().is_some() {
+    if row.claim_duration.take().is_some() {
         inner.ports.slots.release(target);
     }
     if row.publish_grace.take().is_some()
-        && let Some(outbox) = &inner.ports.outbox
+        && let Some(publisher) = &inner.ports.publisher
     {
-        outbox.cancel_reservation(target);
+        publisher.cancel_reservation(target);
     }
 }
 
-/// The claim that was written with `row`. Its lease is counted from before the write, so this node never
+/// The claim that was written with `row`. Its duration is counted from before the write, so this node never
 /// takes it for longer than the database does.
-fn inserted_claim(inner: &Inner, row: &PendingRow, started: Timestamp, lease: Duration) -> Claim {
+fn inserted_claim(inner: &Inner, row: &PendingRow, started: Timestamp, claim_duration: Duration) -> Claim {
     Claim {
         message: row.message.id,
         owner: inner.ports.node,
         term: 0,
         attempt: 1,
-        lease_end: started.plus(lease),
+        lease_end: started.plus(claim_duration),
     }
 }
 
 fn publish_dead_letters(inner: &Inner, batch: &Batch) {
-    let Some(outbox) = &inner.ports.outbox else { return };
+    let Some(publisher) = &inner.ports.publisher else { return };
     let dead =
         batch.rows.iter().filter(|row| row.is_dead_letter && row.outcome == Some(RowOutcome::Inserted));
     for PendingRow { message, .. } in dead {
-        outbox.publish_dead_letters(vec![DeadLetterNotice {
+        publisher.publish_dead_letters(vec![DeadLetterNotice {
             id: message.id,
             target: message.target.clone(),
             reason: message.dead_letter_cause().0,
@@ -386,7 +390,7 @@ fn publish_dead_letters(inner: &Inner, batch: &Batch) {
 fn record_waiting(inner: &Inner, batch: &Batch, started: Timestamp) {
     let waits = |row: &&PendingRow| {
         let is_stored = matches!(row.outcome, Some(RowOutcome::Inserted | RowOutcome::Existing { .. }));
-        is_stored && !row.is_dead_letter && row.lease.is_none() && row.message.ordering_key.is_none()
+        is_stored && !row.is_dead_letter && row.claim_duration.is_none() && row.message.ordering_key.is_none()
     };
 
     for PendingRow { message, flow, .. } in batch.rows.iter().filter(waits) {
@@ -419,8 +423,8 @@ fn dispatch_committed(inner: &Inner, batch: &mut Batch, started: Timestamp) {
         if new {
             inner.loads.add(&row.message.target, Load { depth: 1, bytes: message_bytes(&row.message) });
         }
-        if let Some(lease) = row.lease.filter(|_| ours) {
-            let claim = inserted_claim(inner, row, started, lease);
+        if let Some(claim_duration) = row.claim_duration.filter(|_| ours) {
+            let claim = inserted_claim(inner, row, started, claim_duration);
             claimed.push(Claimed {
                 claim,
                 message: row.message.to_message(),
@@ -449,8 +453,8 @@ fn dispatch_committed(inner: &Inner, batch: &mut Batch, started: Timestamp) {
             }
         }
     }
-    if let Some(outbox) = inner.ports.outbox.as_ref().filter(|_| !outgoing.is_empty()) {
-        outbox.publish(outgoing);
+    if let Some(publisher) = inner.ports.publisher.as_ref().filter(|_| !outgoing.is_empty()) {
+        publisher.publish(outgoing);
     }
     inner.signals.notify_due(due, later);
     if !claimed.is_empty() {

@@ -43,7 +43,7 @@ fn insert_query(rows: &[&PendingRow], ports: &Ports, shard: i64) -> PgQuery {
         .bind(array(rows, |row| row.message.idempotency.as_ref().map(|key| text::escape(&key.caller))))
         .bind(array(rows, |row| row.message.idempotency.as_ref().map(|key| text::escape(&key.key))))
         .bind(array(rows, |row| row.message.idempotency.as_ref().map(|key| key.fingerprint.0.as_slice())))
-        .bind(array(rows, |row| row.lease.map(row::millis)))
+        .bind(array(rows, |row| row.claim_duration.map(row::millis)))
         .bind(array(rows, |row| row.publish_grace.map(row::millis)))
         .bind(array(&message_rows, MessageRow::may_have_invalid_jsonb))
         .bind(array(rows, |row| cause(row).map(|(reason, _)| reason.into_str())))

@@ -113,7 +113,7 @@ impl Change<'_> {
             .map(|(id, _)| id.0)
             .collect();
         if !expired.is_empty() {
-            let query = sqlx::query(statements::EXPIRE_LEASES)
+            let query = sqlx::query(statements::EXPIRE_CLAIMS)
                 .bind(expired)
                 .bind(clock_offset)
                 .bind(LEASE_EXPIRED_ERROR);

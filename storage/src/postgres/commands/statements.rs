@@ -20,9 +20,9 @@ pub(in crate::postgres) const LOCK_MESSAGES: &str = "SELECT x.* FROM unnest($1::
      hub_millis(m.expires_at) AS expires_at, hub_millis(hub_now()) AS now \
      FROM messages m WHERE m.id = ANY (ARRAY[u.id]) FOR UPDATE) AS x";
 
-/// Records claims whose leases have expired; it is unknown what their owners did. `$2` is the clock offset,
+/// Records claims that have expired; it is unknown what their owners did. `$2` is the clock offset,
 /// and `$3` the error of a consumer's lease.
-pub(in crate::postgres) const EXPIRE_LEASES: &str = "WITH noted AS (INSERT INTO attempts (id, number, node, started_at, duration_ms, outcome, error_class) \
+pub(in crate::postgres) const EXPIRE_CLAIMS: &str = "WITH noted AS (INSERT INTO attempts (id, number, node, started_at, duration_ms, outcome, error_class) \
       SELECT d.id, d.attempt, d.owner, d.claimed_at - $2::int8 * interval '1 millisecond', \
        hub_millis(d.lease_end) - hub_millis(d.claimed_at), 'no_answer', 'lease_expired' \
       FROM unnest($1::uuid[]) AS u(id) JOIN deliveries d ON d.id = ANY (ARRAY[u.id]) ON CONFLICT (id, number) DO NOTHING) \

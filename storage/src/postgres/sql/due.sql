@@ -1,6 +1,6 @@
 -- The earliest due time of each target with waiting messages (one index lookup for each priority), and the time when the
--- first lease ends. Both come with the current time. Rows behind the head of an ordering key are due in the year 9999.
--- $1 is the floor of the leases, and $2 are those of the queues. Without $3, only a lease that has expired counts.
+-- first claim ends. Both come with the current time. Rows behind the head of an ordering key are due in the year 9999.
+-- $1 is the floor of the claims, and $2 are those of the queues. Without $3, only a claim that has expired counts.
 -- With floors, it looks at the targets $4 instead of the counters, whose dead rows no floor can skip.
 SELECT hub_millis(hub_now()) AS now, b.target, (
     SELECT hub_millis(min(x.due)) FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (

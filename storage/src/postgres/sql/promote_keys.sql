@@ -1,5 +1,5 @@
 -- A part of `promote.sql` and `finish.sql`. Gives a head to each key in `headless` that has no lock, and lists those in `promoted`.
--- `publish_lease` is as `$3` in `end_hold.sql`. For `above_floor`, see `floors`.
+-- `publish_grace` is as `$3` in `end_hold.sql`. For `above_floor`, see `floors`.
 picked AS MATERIALIZED (
     SELECT (SELECT d.id FROM deliveries d
             WHERE d.target = k.target AND d.ordering_key = k.ordering_key AND d.own_due IS NOT NULL ORDER BY d.place LIMIT 1) AS id
@@ -23,7 +23,7 @@ promoted AS (
     UPDATE deliveries d SET due = greatest(d.own_due, (SELECT f.due FROM fronts f WHERE f.target = d.target))
             - CASE WHEN d.own_due = 'epoch' THEN interval '1 millisecond' ELSE interval '0' END,
         own_due = NULL,
-        publish_after = CASE WHEN d.own_due <= m.now THEN m.now + {publish_lease}::int8 * interval '1 millisecond' END
+        publish_after = CASE WHEN d.own_due <= m.now THEN m.now + {publish_grace}::int8 * interval '1 millisecond' END
     FROM picked p CROSS JOIN moment m WHERE d.id = ANY (ARRAY[p.id])
     RETURNING d.id, d.target, d.priority, d.flow, hub_millis(d.due) AS due, hub_millis(d.due) - hub_millis(m.now) AS wait
 )

@@ -29,14 +29,14 @@ impl Applier<'_> {
         };
 
         let clock = self.clock();
-        if let Some(lease) = delivery.lease.filter(|lease| lease.lease_end > clock)
+        if let Some(holder) = delivery.holder.filter(|holder| holder.lease_end > clock)
             && ack.is_late(delivery.attempt)
         {
-            self.lock_key(&delivery, Some(delivery.attempt), Some(lease.lease_end));
+            self.lock_key(&delivery, Some(delivery.attempt), Some(holder.lease_end));
         }
 
-        let attempt = match delivery.lease {
-            Some(lease) => ack.into_attempt(delivery.attempt, lease.claimed_at, clock),
+        let attempt = match delivery.holder {
+            Some(holder) => ack.into_attempt(delivery.attempt, holder.claimed_at, clock),
             None => ack.into_attempt(delivery.attempt.saturating_add(1), clock, clock),
         };
         self.update_delivery(id, |delivery| {

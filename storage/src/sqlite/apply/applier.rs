@@ -26,7 +26,7 @@ use crate::sqlite::flows::FlowEvent;
 use crate::sqlite::idempotency::IdempotencyIndex;
 use crate::sqlite::migrations;
 use crate::sqlite::table::backlog::Counters;
-use crate::sqlite::table::deliveries::{DeliveryRow, Lease, TargetKey, UNREPORTED_ERROR};
+use crate::sqlite::table::deliveries::{DeliveryRow, Holder, TargetKey, UNREPORTED_ERROR};
 use crate::sqlite::table::messages::RowUpdate;
 use crate::sqlite::table::retention::Retention;
 use crate::sqlite::write_connection::WriteConnection;
@@ -50,7 +50,7 @@ pub(in crate::sqlite) struct MachineState {
     /// The counters of every target.
     pub(in crate::sqlite) backlog: BTreeMap<ServiceName, Counters>,
     /// The claimed messages of every target that has any. They are counted again when the database is opened.
-    pub(in crate::sqlite) leases: HashMap<ServiceName, FlowCounts>,
+    pub(in crate::sqlite) claim_counts: HashMap<ServiceName, FlowCounts>,
     /// How many leases have each tag, so that only a repeated take must search them. Counted likewise.
     pub(in crate::sqlite) tags: HashMap<TakeTag, u64>,
     /// The waiting times of targets that were looked up.
@@ -94,8 +94,8 @@ pub(super) struct Applier<'a> {
     pub(super) changed_locks: BTreeSet<MessageId>,
     /// The publications that the current entry has recorded a copy of, each with its subscriber.
     pub(super) recorded_copies: Vec<(MessageId, ServiceName)>,
-    /// The targets whose leases the schedulers must learn after this batch.
-    pub(super) changed_leases: BTreeSet<ServiceName>,
+    /// The targets whose claims the schedulers must learn after this batch.
+    pub(super) changed_claim_counts: BTreeSet<ServiceName>,
     pub(super) entry_hash: EntryHash,
 }
 
@@ -118,14 +118,14 @@ impl Applier<'_> {
     }
 
     /// Counts a new claim.
-    pub(super) fn count_lease(&mut self, target: &ServiceName, flow: FlowKey) {
+    pub(super) fn count_claim(&mut self, target: &ServiceName, flow: FlowKey) {
         self.update_counters(target, |counters| counters.in_flight += 1);
-        self.machine.leases.entry(target.clone()).or_default().add(flow, 1);
-        self.changed_leases.insert(target.clone());
+        self.machine.claim_counts.entry(target.clone()).or_default().add(flow, 1);
+        self.changed_claim_counts.insert(target.clone());
     }
 
-    fn uncount_lease(&mut self, target: &ServiceName, flow: FlowKey, lease: Option<Lease>) {
-        if let Some(tag) = lease.and_then(|lease| lease.tag())
+    fn uncount_claim(&mut self, target: &ServiceName, flow: FlowKey, holder: Option<Holder>) {
+        if let Some(tag) = holder.and_then(|holder| holder.tag())
             && let Entry::Occupied(mut count) = self.machine.tags.entry(tag)
         {
             decrease(count.get_mut(), 1);
@@ -134,13 +134,13 @@ impl Applier<'_> {
             }
         }
         self.update_counters(target, |counters| decrease(&mut counters.in_flight, 1));
-        if let Some(leases) = self.machine.leases.get_mut(target) {
-            leases.remove(flow);
-            if leases.is_empty() {
-                self.machine.leases.remove(target);
+        if let Some(claim_counts) = self.machine.claim_counts.get_mut(target) {
+            claim_counts.remove(flow);
+            if claim_counts.is_empty() {
+                self.machine.claim_counts.remove(target);
             }
         }
-        self.changed_leases.insert(target.clone());
+        self.changed_claim_counts.insert(target.clone());
     }
 
     /// Writes all changes so far, so that later queries see them.
@@ -225,8 +225,8 @@ impl Applier<'_> {
         self.effects.ended.push(id);
         self.effects.ended_bytes += delivery.bytes;
         self.touched_keys.extend(delivery.position.map(|position| (delivery.target.clone(), position.key)));
-        if delivery.lease.is_some() {
-            self.uncount_lease(&delivery.target, delivery.flow, delivery.lease);
+        if delivery.holder.is_some() {
+            self.uncount_claim(&delivery.target, delivery.flow, delivery.holder);
         } else {
             self.machine.record_not_waiting(&delivery.target, delivery.due);
         }
@@ -252,7 +252,7 @@ impl Applier<'_> {
     }
 
     /// Claims an open, unclaimed message.
-    pub(super) fn grant_lease(&mut self, id: MessageId, attempt: u32, lease: Lease) -> bool {
+    pub(super) fn grant_claim(&mut self, id: MessageId, attempt: u32, holder: Holder) -> bool {
         let Some(delivery) = self.set.delivery(id) else {
             return false;
         };
@@ -265,10 +265,10 @@ impl Applier<'_> {
         self.update_delivery(id, |delivery| {
             delivery.status = status;
             delivery.attempt = attempt;
-            delivery.lease = Some(lease);
+            delivery.holder = Some(holder);
         });
-        self.count_lease(&target, flow);
-        if let Some(tag) = lease.tag() {
+        self.count_claim(&target, flow);
+        if let Some(tag) = holder.tag() {
             *self.machine.tags.entry(tag).or_default() += 1;
         }
         true
@@ -281,27 +281,27 @@ impl Applier<'_> {
         };
         let Some(status) = delivery.status.after(transition, delivery.retry_count > 0) else { return false };
         let target = delivery.target.clone();
-        let (due, flow, lease) = (due.unwrap_or(delivery.due), delivery.flow, delivery.lease);
+        let (due, flow, holder) = (due.unwrap_or(delivery.due), delivery.flow, delivery.holder);
         self.update_delivery(id, |delivery| {
             delivery.status = status;
             delivery.due = due;
-            delivery.lease = None;
+            delivery.holder = None;
         });
-        self.uncount_lease(&target, flow, lease);
+        self.uncount_claim(&target, flow, holder);
         self.record_requeued(id);
         true
     }
 
-    /// Removes a claim whose lease has expired. Its owner may have died during the attempt, so it is unknown
+    /// Removes a claim that has expired. Its owner may have died during the attempt, so it is unknown
     /// whether the target got the message. A consumer's lease counts as a retry, because the message may be
     /// what kills the consumer.
-    pub(super) fn expire_lease(&mut self, id: MessageId) {
+    pub(super) fn expire_claim(&mut self, id: MessageId) {
         let Some(delivery) = self.set.delivery(id) else {
             return;
         };
-        let Some(lease) = delivery.lease else { return };
-        let attempt = lease.unreported_attempt(delivery.attempt);
-        let is_consumer = lease.owner == NodeId::CONSUMER;
+        let Some(holder) = delivery.holder else { return };
+        let attempt = holder.unreported_attempt(delivery.attempt);
+        let is_consumer = holder.owner == NodeId::CONSUMER;
         let (transition, error) = if is_consumer {
             (Transition::Retry, LEASE_EXPIRED_ERROR)
         } else {
@@ -353,7 +353,7 @@ impl MachineState {
             .filter_map(|target| self.backlog.get(&target).map(|counters| (target, *counters)));
         Self {
             backlog: counters.collect(),
-            leases: HashMap::new(),
+            claim_counts: HashMap::new(),
             tags: HashMap::new(),
             first_due_bounds: HashMap::new(),
             ensured_migrations: BTreeSet::new(),

@@ -19,10 +19,10 @@ use crate::sqlite::column::{self, blob};
 use crate::sqlite::command::{ClaimDue, ClaimOne, GrantedClaim, TakeTag};
 use crate::sqlite::error::DbError;
 use crate::sqlite::flows::FlowEvent;
-use crate::sqlite::table::deliveries::{DeliveryRow, Lease};
+use crate::sqlite::table::deliveries::{DeliveryRow, Holder};
 
-/// Maximum number of expired leases that one command handles.
-const MAX_EXPIRED_LEASES: u32 = 1_000;
+/// Maximum number of expired claims that one command handles.
+const MAX_EXPIRED_CLAIMS: u32 = 1_000;
 
 /// Maximum number of messages that one command ends.
 const MAX_ENDED_MESSAGES: usize = 1_000;
@@ -66,7 +66,7 @@ impl ClaimProgress {
 /// The part of a command that is for one target.
 struct TargetClaim<'a> {
     target: &'a ServiceName,
-    lease: Lease,
+    holder: Holder,
     /// How many more messages it may claim.
     left: u32,
     /// It claims no more once the command has reached this size.
@@ -81,7 +81,7 @@ impl Applier<'_> {
         claim: ClaimDue,
         request: RequestId,
     ) -> Result<Vec<GrantedClaim>, DbError> {
-        self.expire_leases(MAX_EXPIRED_LEASES).await?;
+        self.expire_claims(MAX_EXPIRED_CLAIMS).await?;
         self.claim_due(&claim, request).await
     }
 
@@ -138,7 +138,7 @@ impl Applier<'_> {
             return self.grant_again(tag, take.lease).await;
         }
 
-        self.expire_leases(MAX_EXPIRED_LEASES).await?;
+        self.expire_claims(MAX_EXPIRED_CLAIMS).await?;
         let term = tag.map_or(0, TakeTag::get);
         let mut progress =
             ClaimProgress::new(request, NodeId::CONSUMER, term, aging_interval, take.max_bytes);
@@ -152,13 +152,13 @@ impl Applier<'_> {
     async fn grant_again(&mut self, tag: TakeTag, duration: Duration) -> Result<Vec<GrantedClaim>, DbError> {
         let until = self.clock().plus(duration);
         let mut granted = Vec::new();
-        for id in self.scanner().expired_leases(Timestamp::MAX, u32::MAX).await? {
-            let Some(&DeliveryRow { lease: Some(lease), attempt, retry_count, .. }) = self.set.delivery(id)
+        for id in self.scanner().expired_claims(Timestamp::MAX, u32::MAX).await? {
+            let Some(&DeliveryRow { holder: Some(holder), attempt, retry_count, .. }) = self.set.delivery(id)
             else {
                 continue;
             };
-            if lease.tag() == Some(tag) {
-                let lease_end = lease.lease_end.max(until);
+            if holder.tag() == Some(tag) {
+                let lease_end = holder.lease_end.max(until);
                 self.extend(id, lease_end);
                 granted.push(GrantedClaim { message: id, attempt, lease_end, retry_count });
             }
@@ -168,21 +168,21 @@ impl Applier<'_> {
 
     /// Claims the message that the command names, if it is due and unclaimed, and its tenant has room.
     pub(super) fn claim_by_id(&mut self, claim: ClaimOne, request: RequestId) -> Vec<GrantedClaim> {
-        let ClaimOne { owner, term, message, lease: duration, tenant_limit } = claim;
+        let ClaimOne { owner, term, message, claim_duration, tenant_limit } = claim;
         let clock = self.clock();
         let delivery = self.set.delivery(message);
         let mut granted = Vec::new();
         let has_room = |delivery: &DeliveryRow| {
-            let leases = self.machine.leases.get(&delivery.target).zip(delivery.flow.tenant());
+            let claim_counts = self.machine.claim_counts.get(&delivery.target).zip(delivery.flow.tenant());
             tenant_limit
-                .zip(leases)
-                .is_none_or(|(limit, (leases, tenant))| leases.of_tenant(tenant) < limit.into())
+                .zip(claim_counts)
+                .is_none_or(|(limit, (claim_counts, tenant))| claim_counts.of_tenant(tenant) < limit.into())
         };
         if delivery
-            .is_some_and(|delivery| delivery.lease.is_none() && delivery.due <= clock && has_room(delivery))
+            .is_some_and(|delivery| delivery.holder.is_none() && delivery.due <= clock && has_room(delivery))
         {
-            let lease = Lease { owner, term, claimed_at: clock, lease_end: clock.plus(duration) };
-            granted.extend(self.claim_one(message, lease, &mut 1));
+            let holder = Holder { owner, term, claimed_at: clock, lease_end: clock.plus(claim_duration) };
+            granted.extend(self.claim_one(message, holder, &mut 1));
         }
         self.report_grant(request, owner, term, &granted);
         granted
@@ -219,12 +219,12 @@ impl Applier<'_> {
         });
     }
 
-    /// Removes claims whose leases have expired; returns how many.
-    pub(super) async fn expire_leases(&mut self, limit: u32) -> Result<usize, DbError> {
+    /// Removes claims that have expired; returns how many.
+    pub(super) async fn expire_claims(&mut self, limit: u32) -> Result<usize, DbError> {
         let clock = self.clock();
-        let expired = self.scanner().expired_leases(clock, limit).await?;
+        let expired = self.scanner().expired_claims(clock, limit).await?;
         for id in &expired {
-            self.expire_lease(*id);
+            self.expire_claim(*id);
         }
         Ok(expired.len())
     }
@@ -232,9 +232,9 @@ impl Applier<'_> {
     /// Makes every consumer's lease last at least this long from now.
     pub(super) async fn extend_leases(&mut self, min_lease: Duration) -> Result<(), DbError> {
         let until = self.clock().plus(min_lease);
-        for id in self.scanner().expired_leases(until, u32::MAX).await? {
-            let lease = self.set.delivery(id).and_then(|delivery| delivery.lease);
-            if lease.is_some_and(|lease| lease.owner == NodeId::CONSUMER) {
+        for id in self.scanner().expired_claims(until, u32::MAX).await? {
+            let holder = self.set.delivery(id).and_then(|delivery| delivery.holder);
+            if holder.is_some_and(|holder| holder.owner == NodeId::CONSUMER) {
                 self.extend(id, until);
             }
         }
@@ -247,12 +247,12 @@ impl Applier<'_> {
         plan: Option<&Plan>,
         progress: &mut ClaimProgress,
     ) -> Result<(), DbError> {
-        let FreeSlots { ref target, count, lease: duration, max_bytes } = *want;
+        let FreeSlots { ref target, count, claim_duration, max_bytes } = *want;
         let clock = self.clock();
         let ClaimProgress { owner, term, request, .. } = *progress;
         let mut claim = TargetClaim {
             target,
-            lease: Lease { owner, term, claimed_at: clock, lease_end: clock.plus(duration) },
+            holder: Holder { owner, term, claimed_at: clock, lease_end: clock.plus(claim_duration) },
             left: count,
             enough_bytes: progress.bytes.saturating_add(max_bytes),
             is_cut: max_bytes == 0,
@@ -261,7 +261,7 @@ impl Applier<'_> {
         if let Some(plan) = plan {
             let results = self.claim_shares(plan, &mut claim, progress).await?;
             self.effects.flows.push((target.clone(), FlowEvent::Planned { request, results }));
-            self.changed_leases.insert(target.clone());
+            self.changed_claim_counts.insert(target.clone());
         }
         let is_by_due_time = plan.is_none_or(|plan| plan.fills);
         let has_waiting = self.machine.has_waiting(target);
@@ -290,9 +290,9 @@ impl Applier<'_> {
         progress: &mut ClaimProgress,
     ) -> Result<Vec<ShareResult>, DbError> {
         let rules = FlowRules { tenant_limit: plan.tenant_limit, ..FlowRules::default() };
-        let no_leases = FlowCounts::default();
+        let no_claims = FlowCounts::default();
         let mut held_back =
-            HeldBack::new(&rules, self.machine.leases.get(claim.target).unwrap_or(&no_leases));
+            HeldBack::new(&rules, self.machine.claim_counts.get(claim.target).unwrap_or(&no_claims));
         let due = Timestamp::from_millis(i64::MIN)..self.clock().plus(Duration::from_millis(1));
 
         let mut results = Vec::with_capacity(plan.shares.len());
@@ -300,7 +300,7 @@ impl Applier<'_> {
             let queue = Queue::Flow(claim.target.clone(), share.priority, share.flow);
             let most = share.count.min(held_back.room(share.flow));
             let count = self.claim_from(&queue, &due, most, claim, progress).await?;
-            held_back.add_leases(share.flow, count.into());
+            held_back.add_claims(share.flow, count.into());
 
             let next = self.scanner().waiting(&queue, &due, 1).await?.pop();
             results.push(ShareResult { granted: Share { count, ..*share }, next });
@@ -349,7 +349,7 @@ impl Applier<'_> {
                     claim.is_cut = true;
                     break;
                 }
-                if let Some(one) = self.claim_one(next.id, claim.lease, &mut progress.end_budget) {
+                if let Some(one) = self.claim_one(next.id, claim.holder, &mut progress.end_budget) {
                     progress.bytes += bytes;
                     progress.granted.push(one);
                     count += 1;
@@ -367,9 +367,9 @@ impl Applier<'_> {
 
     /// Claims one message. If no attempt may start any more, ends the message instead, as far as `end_budget`
     /// allows.
-    fn claim_one(&mut self, id: MessageId, lease: Lease, end_budget: &mut usize) -> Option<GrantedClaim> {
+    fn claim_one(&mut self, id: MessageId, holder: Holder, end_budget: &mut usize) -> Option<GrantedClaim> {
         let delivery = self.set.delivery(id)?;
-        if delivery.expires_at.is_some_and(|expires| expires <= lease.claimed_at) {
+        if delivery.expires_at.is_some_and(|expires| expires <= holder.claimed_at) {
             let status = delivery.status.after(Transition::Expire, false).unwrap_or(Status::Expired);
             if let Some(left) = end_budget.checked_sub(1) {
                 *end_budget = left;
@@ -379,10 +379,10 @@ impl Applier<'_> {
         }
         let attempt = delivery.attempt.saturating_add(1);
         let retry_count = delivery.retry_count;
-        self.grant_lease(id, attempt, lease).then_some(GrantedClaim {
+        self.grant_claim(id, attempt, holder).then_some(GrantedClaim {
             message: id,
             attempt,
-            lease_end: lease.lease_end,
+            lease_end: holder.lease_end,
             retry_count,
         })
     }
@@ -408,7 +408,7 @@ impl Applier<'_> {
     fn is_current_claim(&self, claim: &Claim) -> bool {
         let delivery = self.set.delivery(claim.message);
         delivery.is_some_and(|delivery| {
-            delivery.attempt == claim.attempt && delivery.lease.is_some_and(|lease| lease.is_held_by(claim))
+            delivery.attempt == claim.attempt && delivery.holder.is_some_and(|holder| holder.holds(claim))
         })
     }
 
@@ -454,11 +454,11 @@ impl Applier<'_> {
     /// Passes a claim to the consumer, until this time.
     fn extend(&mut self, id: MessageId, until: Timestamp) -> bool {
         self.update_delivery(id, |delivery| {
-            delivery.lease = delivery.lease.map(|lease| Lease {
+            delivery.holder = delivery.holder.map(|holder| Holder {
                 owner: NodeId::CONSUMER,
-                term: lease.tag().map_or(0, TakeTag::get),
+                term: holder.tag().map_or(0, TakeTag::get),
                 lease_end: until,
-                ..lease
+                ..holder
             });
         });
         self.effects.record_later(until);

@@ -84,7 +84,7 @@ impl Applier<'_> {
             attempt: 0,
             retry_count: 0,
             may_have_arrived: false,
-            lease: None,
+            holder: None,
             error: None,
             bytes: state.bytes,
             position: None,

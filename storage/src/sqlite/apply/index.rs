@@ -52,14 +52,14 @@ pub(super) enum Queue {
     Waiting(ServiceName, Priority),
     /// Those of them that belong to one flow.
     Flow(ServiceName, Priority, FlowKey),
-    /// All claimed messages, by the end of their lease.
-    Leased,
+    /// All claimed messages, by the end of their claim.
+    Claimed,
 }
 
 /// Where a row is queued; `None` while it is behind the head of its ordering key.
 pub(super) fn queue_position(row: &DeliveryRow) -> Option<(Queue, IndexPosition)> {
-    let (queue, time) = match row.lease {
-        Some(lease) => (Queue::Leased, lease.lease_end),
+    let (queue, time) = match row.holder {
+        Some(holder) => (Queue::Claimed, holder.lease_end),
         None if row.due < Timestamp::MAX => (Queue::Waiting(row.target.clone(), row.priority), row.due),
         None => return None,
     };
@@ -112,7 +112,7 @@ impl CachedIndexes {
     pub(super) fn is_near_head(&self, row: &DeliveryRow) -> bool {
         let is_read = |index: Option<&CachedIndex>, at| index.is_some_and(|index| at < index.unread);
         match queue_position(row) {
-            Some((Queue::Leased, _)) => true,
+            Some((Queue::Claimed, _)) => true,
             Some((queue, at)) => is_read(self.queues.get(&queue), at),
             None => key_position(row).is_some_and(|(key, at)| is_read(self.keys.get(&key), at)),
         }

@@ -14,7 +14,7 @@ use super::working_set::CachedMessage;
 use crate::sqlite::command::{Insert, Item};
 use crate::sqlite::error::DbError;
 use crate::sqlite::migrations;
-use crate::sqlite::table::deliveries::{DeliveryRow, Lease};
+use crate::sqlite::table::deliveries::{DeliveryRow, Holder};
 use crate::sqlite::table::idempotency::{KeyRow, scoped_key};
 use crate::sqlite::table::messages::{MessageState, RowUpdate};
 
@@ -229,7 +229,7 @@ impl Applier<'_> {
         let claim = claim.as_ref();
         let clock = self.clock();
         let bytes = message.bytes();
-        let lease = claim.map(|claim| Lease {
+        let holder = claim.map(|claim| Holder {
             owner: claim.owner,
             term: claim.term,
             claimed_at: clock,
@@ -240,7 +240,7 @@ impl Applier<'_> {
             seq,
             target: message.target.clone(),
             priority: message.priority,
-            status: if lease.is_some() { Status::Delivering } else { Status::Pending },
+            status: if holder.is_some() { Status::Delivering } else { Status::Pending },
             created_at: message.created_at,
             due: virtual_time.unwrap_or_else(|| message.due_at()),
             expires_at: message.expires_at,
@@ -248,13 +248,13 @@ impl Applier<'_> {
             attempt: claim.map_or(0, |claim| claim.attempt),
             retry_count: 0,
             may_have_arrived: false,
-            lease,
+            holder,
             error: None,
             bytes,
             position: None,
             flow: *flow,
         };
-        if lease.is_none() {
+        if holder.is_none() {
             let key = message.ordering_key.clone();
             match message.replaces() {
                 Some(dead) => self.enqueue_instead_of(dead, &mut delivery, key),
@@ -265,8 +265,8 @@ impl Applier<'_> {
             counters.depth += 1;
             counters.bytes += bytes;
         });
-        if lease.is_some() {
-            self.count_lease(&message.target, *flow);
+        if holder.is_some() {
+            self.count_claim(&message.target, *flow);
         }
         delivery
     }

@@ -64,8 +64,8 @@ pub(super) struct Effects {
     pub(super) ended_bytes: u64,
     /// What has happened to the flows of each target, in order.
     pub(super) flows: Vec<(ServiceName, FlowEvent)>,
-    /// All leases of the targets that have gained or lost one, or had a plan.
-    pub(super) leases: Vec<(ServiceName, FlowCounts)>,
+    /// All claims of the targets that have gained or lost one, or had a plan.
+    pub(super) claim_counts: Vec<(ServiceName, FlowCounts)>,
     /// The highest term applied.
     pub(super) term: u64,
     /// The rolling hash after each entry.
@@ -137,7 +137,7 @@ pub(super) async fn entries(
         touched_keys: BTreeSet::new(),
         changed_locks: BTreeSet::new(),
         recorded_copies: Vec::new(),
-        changed_leases: BTreeSet::new(),
+        changed_claim_counts: BTreeSet::new(),
         entry_hash: EntryHash::default(),
     };
     applier.load(&entries).await?;
@@ -225,9 +225,9 @@ pub(super) async fn entries(
         applier.idempotency.seal(connection.transaction().await?.sql()).await?;
     }
 
-    for target in applier.changed_leases {
-        let leases = applier.machine.leases.get(&target).cloned().unwrap_or_default();
-        applier.effects.leases.push((target, leases));
+    for target in applier.changed_claim_counts {
+        let claim_counts = applier.machine.claim_counts.get(&target).cloned().unwrap_or_default();
+        applier.effects.claim_counts.push((target, claim_counts));
     }
     Ok((replies, applier.effects))
 }

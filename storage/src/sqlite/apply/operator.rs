@@ -61,10 +61,10 @@ impl Applier<'_> {
         }
         if cached
             .delivery()
-            .and_then(|delivery| delivery.lease)
-            .is_some_and(|lease| lease.lease_end <= self.clock())
+            .and_then(|delivery| delivery.holder)
+            .is_some_and(|holder| holder.lease_end <= self.clock())
         {
-            self.expire_lease(id);
+            self.expire_claim(id);
         }
         let delivery = self.set.delivery(id);
         let Some((delivery, next)) = delivery.and_then(|delivery| {
@@ -107,7 +107,7 @@ impl Applier<'_> {
             attempt: state.attempt,
             retry_count: 0,
             may_have_arrived: state.may_have_arrived,
-            lease: None,
+            holder: None,
             error: None,
             bytes: state.bytes,
             position: None,

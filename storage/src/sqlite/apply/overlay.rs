@@ -63,8 +63,9 @@ impl WorkingSet {
         if let Some(state) = open.or(ended) {
             (summary.status, summary.attempt, summary.retry_count, summary.has_unanswered_attempt) = state;
         }
-        let lease = delivery.and_then(|delivery| delivery.lease);
-        summary.claim = lease.map(|lease| ClaimSummary { owner: lease.owner, claimed_at: lease.claimed_at });
+        let holder = delivery.and_then(|delivery| delivery.holder);
+        summary.claim =
+            holder.map(|holder| ClaimSummary { owner: holder.owner, claimed_at: holder.claimed_at });
     }
 
     /// A message that the database does not have yet, as it was accepted.
@@ -101,8 +102,8 @@ impl WorkingSet {
             record.retry_count = delivery.retry_count;
             record.error_message.clone_from(&delivery.error);
         }
-        let lease = delivery.and_then(|delivery| delivery.lease);
-        record.holder = lease.map(|lease| ClaimHolder { node: lease.owner, until: lease.lease_end });
+        let holder = delivery.and_then(|delivery| delivery.holder);
+        record.holder = holder.map(|holder| ClaimHolder { node: holder.owner, until: holder.lease_end });
         record.retry_at = delivery.and_then(DeliveryRow::retry_at);
         for attempt in &cached.attempts {
             record.attempts.retain(|other| other.number != attempt.number);

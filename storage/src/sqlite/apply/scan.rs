@@ -57,19 +57,19 @@ impl IndexScanner<'_> {
         Ok(found.iter().map(|at| Head { due: Timestamp::from_millis(at.value), id: at.id }).collect())
     }
 
-    /// When the first lease expired or expires.
-    pub(in crate::sqlite) async fn first_lease_end(&mut self) -> Result<Option<Timestamp>, DbError> {
-        self.first_time(Queue::Leased).await
+    /// When the first claim expired or expires.
+    pub(in crate::sqlite) async fn first_claim_end(&mut self) -> Result<Option<Timestamp>, DbError> {
+        self.first_time(Queue::Claimed).await
     }
 
-    /// The first messages whose leases have expired.
-    pub(super) async fn expired_leases(
+    /// The first messages whose claims have expired.
+    pub(super) async fn expired_claims(
         &mut self,
         now: Timestamp,
         limit: u32,
     ) -> Result<Vec<MessageId>, DbError> {
         let range = IndexPosition::MIN..IndexPosition::before(now.as_millis().saturating_add(1));
-        Ok(self.scan(Queue::Leased, range, limit as usize).await?.iter().map(|at| at.id).collect())
+        Ok(self.scan(Queue::Claimed, range, limit as usize).await?.iter().map(|at| at.id).collect())
     }
 
     /// The message with the lowest place of each key that has any, in the order of their ids.
@@ -163,7 +163,7 @@ impl IndexScanner<'_> {
                 let flow = (target, *priority, *flow);
                 deliveries::waiting_in_flow(self.connection.lock().await?.sql(), flow, from, size).await?
             }
-            Queue::Leased => deliveries::leased(self.connection.lock().await?.sql(), from, size).await?,
+            Queue::Claimed => deliveries::claimed(self.connection.lock().await?.sql(), from, size).await?,
         };
         let last = rows.get(size - 1).and_then(queue_position);
         let rest = last.map_or(IndexPosition::MAX, |(_, at)| at.next());

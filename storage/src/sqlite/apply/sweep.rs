@@ -42,7 +42,7 @@ static DELETE_ATTEMPTS: LazyLock<BulkStatement> =
 impl Applier<'_> {
     pub(super) async fn sweep(&mut self, sweep: Sweep) -> Result<SweepReport, DbError> {
         let clock = self.clock();
-        let expired_leases = self.expire_leases(sweep.limit).await?;
+        let expired_claims = self.expire_claims(sweep.limit).await?;
         let expired_locks = self.expire_key_locks(sweep.limit);
         self.flush().await?;
         let overdue = sqlx::query(SELECT_OVERDUE.as_str()).bind(clock.as_millis()).bind(sweep.limit);
@@ -67,7 +67,7 @@ impl Applier<'_> {
         }
 
         let full = |count: usize| u32::try_from(count).unwrap_or(u32::MAX) >= sweep.limit;
-        let counts = [expired_leases, expired_locks, ended.len(), held, pruned, keys];
+        let counts = [expired_claims, expired_locks, ended.len(), held, pruned, keys];
         report.more = sweep.limit > 0 && counts.into_iter().any(full);
         let next: Option<i64> = sqlx::query_scalar(SELECT_NEXT_END)
             .fetch_one(self.connection.lock().await?.sql())

@@ -145,7 +145,7 @@ impl CachedMessage {
             None => changes.updates.extend(update),
         }
         if let Some(row) = &self.delivery {
-            debug_assert_eq!(row.lease.is_some(), row.status == Status::Delivering, "{row:?}");
+            debug_assert_eq!(row.holder.is_some(), row.status == Status::Delivering, "{row:?}");
             changes.open.push(row.clone());
         } else {
             changes.closed.extend(self.is_delivery_stored.then_some(id));

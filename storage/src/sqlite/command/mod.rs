@@ -65,7 +65,7 @@ pub enum Command {
     /// Claim due messages for a node.
     Claim(ClaimDue),
     /// Like `Claim`, but also finds the heads of ordering keys that its own entry has freed. It ends no
-    /// expired lease, whose result may still wait to be written. Answers `Claimed`.
+    /// expired claim, whose result may still wait to be written. Answers `Claimed`.
     ClaimNext(ClaimDue),
     /// Claim one message for a node, if it is due. Answers `Claimed`.
     ClaimOne(ClaimOne),
@@ -283,8 +283,8 @@ pub struct ClaimOne {
     /// The message.
     pub message: MessageId,
     /// How long the claim lasts.
-    pub lease: Duration,
-    /// The message stays if its tenant has this many leases.
+    pub claim_duration: Duration,
+    /// The message stays if its tenant has this many claims.
     pub tenant_limit: Option<u32>,
 }
 
@@ -316,53 +316,22 @@ pub struct TrimHistory {
 
 impl codec::Command for Command {
     fn encode(&self) -> Envelope {
+        if let Some(older) = wire::v0_6::encode(self) {
+            return older;
+        }
+
         match self {
-            // The lowest version that holds everything, because earlier versions of the program cannot read
-            // the others.
-            Self::Insert(insert) if insert.items.iter().any(|item| item.flow != FlowKey::UNKNOWN) => {
+            Self::Insert(insert) => {
                 Envelope { kind: KIND_INSERT, version: 8, flags: 0, body: insert_tagged::encode(insert) }
             }
-            Self::Insert(insert) if insert.has_compressed_content() => {
-                Envelope::required(KIND_INSERT, 7, &wire::InsertV7::of(insert))
-            }
-            Self::Insert(insert) if insert.items.iter().any(|item| item.limits.is_some()) => {
-                Envelope::required(KIND_INSERT, 6, &wire::InsertV6::of(insert))
-            }
-            Self::Insert(insert) if insert.needs_v5() => {
-                Envelope::required(KIND_INSERT, 5, &wire::InsertV5::of(insert))
-            }
-            Self::Insert(insert)
-                if insert.extra_headroom || insert.items.iter().any(|item| item.virtual_time.is_some()) =>
-            {
-                Envelope::required(KIND_INSERT, 4, &wire::InsertV4::of(insert))
-            }
-            Self::Insert(insert) if insert.items.iter().any(|item| item.message.hold.is_some()) => {
-                Envelope::required(KIND_INSERT, 3, &wire::InsertV3::of(insert))
-            }
-            Self::Insert(insert) => Envelope::required(KIND_INSERT, 2, &wire::InsertV2::of(insert)),
             Self::CancelUntried(id) => {
                 Envelope::required(KIND_CANCEL_UNTRIED, 1, &wire::MessageIdV1::of(*id))
             }
             Self::Cancel(id) => Envelope::required(KIND_CANCEL, 1, &wire::MessageIdV1::of(*id)),
             Self::Replay(id) => Envelope::required(KIND_REPLAY, 1, &wire::MessageIdV1::of(*id)),
             Self::Discard(id) => Envelope::required(KIND_DISCARD, 1, &wire::MessageIdV1::of(*id)),
-            Self::Claim(claim) if !claim.plans.is_empty() => {
-                Envelope::required(KIND_CLAIM, 4, &wire::ClaimDueV4::of(claim))
-            }
-            Self::Claim(claim) if claim.limits_bytes() => {
-                Envelope::required(KIND_CLAIM, 3, &wire::ClaimDueV3::of(claim))
-            }
-            Self::Claim(claim) if claim.aging_interval.is_zero() => {
-                Envelope::required(KIND_CLAIM, 1, &wire::ClaimDueV1::of(claim))
-            }
-            Self::Claim(claim) => Envelope::required(KIND_CLAIM, 2, &wire::ClaimDueV2::of(claim)),
-            Self::ClaimNext(claim) if !claim.plans.is_empty() => {
-                Envelope::required(KIND_CLAIM_NEXT, 3, &wire::ClaimDueV4::of(claim))
-            }
-            Self::ClaimNext(claim) if claim.limits_bytes() => {
-                Envelope::required(KIND_CLAIM_NEXT, 2, &wire::ClaimDueV3::of(claim))
-            }
-            Self::ClaimNext(claim) => Envelope::required(KIND_CLAIM_NEXT, 1, &wire::ClaimDueV2::of(claim)),
+            Self::Claim(claim) => Envelope::required(KIND_CLAIM, 4, &wire::ClaimDueV4::of(claim)),
+            Self::ClaimNext(claim) => Envelope::required(KIND_CLAIM_NEXT, 3, &wire::ClaimDueV4::of(claim)),
             Self::ClaimOne(claim @ ClaimOne { tenant_limit: Some(limit), .. }) => {
                 Envelope::required(KIND_CLAIM_ONE, 2, &wire::ClaimOneV2::of(claim, *limit))
             }
@@ -379,14 +348,10 @@ impl codec::Command for Command {
                 Envelope::required(KIND_TAKE, 1, &wire::TakeV1::of(take, *aging_interval))
             }
             Self::ExtendLeases(by) => Envelope::required(KIND_EXTEND_LEASES, 1, &wire::millis(*by)),
-            Self::Ack(acks) if acks.iter().any(|ack| ack.attempt.is_some() || ack.reply_dropped) => {
+            Self::Ack(acks) => {
                 Envelope::required(KIND_ACK, 2, &acks.iter().map(wire::AckV2::of).collect::<Vec<_>>())
             }
-            Self::Ack(acks) => Envelope::required(KIND_ACK, 1, &wire::AcksV1::of(acks)),
-            Self::Settle(all) if needs_settle_v2(all) => {
-                Envelope::required(KIND_SETTLE, 2, &wire::SettleV2::of(all))
-            }
-            Self::Settle(all) => Envelope::required(KIND_SETTLE, 1, &wire::SettleV1::of(all)),
+            Self::Settle(all) => Envelope::required(KIND_SETTLE, 2, &wire::SettleV2::of(all)),
             Self::Sweep(sweep) if sweep.marks_unreleased => {
                 Envelope::required(KIND_SWEEP, 2, &wire::SweepV1::of(sweep))
             }

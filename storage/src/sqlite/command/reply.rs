@@ -22,7 +22,7 @@ pub struct GrantedClaim {
     pub message: MessageId,
     /// Number of the attempt.
     pub attempt: u32,
-    /// End of the lease.
+    /// End of the claim.
     pub lease_end: Timestamp,
     /// Counted retries so far.
     pub retry_count: u32,

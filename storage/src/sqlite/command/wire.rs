@@ -1,5 +1,7 @@
 //! The frozen wire formats of the commands, as stored in the log. Never change one: add a version.
 
+pub(super) mod v0_6;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -193,74 +195,12 @@ impl MessageIdV1 {
     }
 }
 
-impl<'a> InsertV2<&'a str> {
-    pub(super) fn of(insert: &'a Insert) -> Self {
-        Self {
-            items: insert.items.iter().map(ItemV1::of).collect(),
-            atomic: insert.atomic,
-            max_count: insert.limits.count,
-            max_bytes: insert.limits.bytes,
-            max_age_ms: insert.limits.age.map(millis),
-        }
-    }
-}
-
 impl InsertV2<Text> {
     pub(super) fn into_insert(self) -> Result<Insert, CodecError> {
         let age = self.max_age_ms.map(Duration::from_millis);
         let limits =
             BacklogLimits { count: self.max_count, bytes: self.max_bytes, age, is_for_scheduled: false };
         insert(self.items, self.atomic, limits)
-    }
-}
-
-impl<'a> ItemV1<&'a str> {
-    fn of(item: &'a Item) -> Self {
-        // Later versions of the insert add the fields that are left out here. A new one goes into
-        // `insert_tagged`.
-        let Item { message, compressed, claim, virtual_time: _, limits: _, flow: _ } = item;
-        let NewMessage {
-            id,
-            sender,
-            target,
-            message_type,
-            content,
-            metadata,
-            correlation_id,
-            priority,
-            created_at,
-            deliver_at,
-            expires_at,
-            too_old_at,
-            max_retries,
-            traceparent,
-            idempotency,
-            hold: _,
-            ordering_key: _,
-            extras: _,
-        } = message;
-        Self {
-            id: id.0.into_bytes(),
-            sender: sender.as_str(),
-            target: target.as_str(),
-            message_type,
-            content: if compressed.is_some() { "" } else { content },
-            metadata: metadata.as_deref(),
-            correlation_id: correlation_id.as_deref(),
-            priority: priority.get(),
-            created_at: created_at.as_millis(),
-            deliver_at: deliver_at.map(Timestamp::as_millis),
-            expires_at: expires_at.map(Timestamp::as_millis),
-            too_old_at: too_old_at.as_millis(),
-            max_retries: *max_retries,
-            traceparent: traceparent.as_deref(),
-            key: idempotency.as_ref().map(|key| KeyV1 {
-                caller: key.caller.as_str(),
-                key: key.key.as_str(),
-                fingerprint: key.fingerprint.0,
-            }),
-            claim: claim.as_ref().map(ClaimV1::of),
-        }
     }
 }
 
@@ -323,7 +263,7 @@ impl<'a> ClaimDueV1<&'a str> {
         let want = |want: &'a FreeSlots| FreeSlotsV1 {
             target: want.target.as_str(),
             count: want.count,
-            lease_ms: millis(want.lease),
+            lease_ms: millis(want.claim_duration),
         };
         Self {
             owner: claim.owner.0,
@@ -346,12 +286,6 @@ impl ClaimDueV1<Text> {
 impl<'a> ClaimDueV2<&'a str> {
     pub(super) fn of(claim: &'a ClaimDue) -> Self {
         Self { claim: ClaimDueV1::of(claim), lift_ms: millis(claim.aging_interval) }
-    }
-}
-
-impl<'a> SettleV1<&'a str> {
-    pub(super) fn of(settlements: &'a [Settlement]) -> Self {
-        Self { settlements: settlements.iter().map(SettlementV1::of).collect() }
     }
 }
 
@@ -578,16 +512,6 @@ enum HoldV1<S> {
     Backfill,
 }
 
-impl<'a> HoldV1<&'a str> {
-    fn of(hold: &'a HoldKind) -> Self {
-        match hold {
-            HoldKind::Transaction(id) => Self::Transaction(id.0.into_bytes()),
-            HoldKind::Sender { path, check_at } => Self::Sender { path, check_at: check_at.as_millis() },
-            HoldKind::Backfill => Self::Backfill,
-        }
-    }
-}
-
 impl HoldV1<Text> {
     fn into_hold(self) -> HoldKind {
         match self {
@@ -597,14 +521,6 @@ impl HoldV1<Text> {
             }
             Self::Backfill => HoldKind::Backfill,
         }
-    }
-}
-
-impl<'a> InsertV3<&'a str> {
-    pub(super) fn of(insert: &'a Insert) -> Self {
-        let items = (0..).zip(&insert.items);
-        let holds = items.filter_map(|(index, item)| Some((index, HoldV1::of(item.message.hold.as_ref()?))));
-        Self { insert: InsertV2::of(insert), holds: holds.collect() }
     }
 }
 
@@ -682,18 +598,6 @@ pub(super) struct InsertV4<S> {
     virtual_times: Vec<(u32, i64)>,
 }
 
-impl<'a> InsertV4<&'a str> {
-    pub(super) fn of(insert: &'a Insert) -> Self {
-        let items = (0..).zip(&insert.items);
-        let virtual_times = items.filter_map(|(index, item)| Some((index, item.virtual_time?.as_millis())));
-        Self {
-            insert: InsertV3::of(insert),
-            extra_headroom: insert.extra_headroom,
-            virtual_times: virtual_times.collect(),
-        }
-    }
-}
-
 impl InsertV4<Text> {
     fn into_insert(self) -> Result<Insert, CodecError> {
         let mut insert = self.insert.into_insert()?;
@@ -718,22 +622,6 @@ pub(super) struct InsertV5<S> {
     ordering_keys: Vec<(u32, S)>,
     /// The extras as JSON, each with the index of its message.
     extras: Vec<(u32, String)>,
-}
-
-impl<'a> InsertV5<&'a str> {
-    pub(super) fn of(insert: &'a Insert) -> Self {
-        let messages = || (0..).zip(insert.items.iter().map(|item| &item.message));
-        Self {
-            insert: InsertV4::of(insert),
-            dead_letter_if_full: insert.dead_letter_if_full,
-            ordering_keys: messages()
-                .filter_map(|(index, message)| Some((index, message.ordering_key.as_deref()?)))
-                .collect(),
-            extras: messages()
-                .filter_map(|(index, message)| Some((index, message.extras.as_ref()?.to_json())))
-                .collect(),
-        }
-    }
 }
 
 impl InsertV5<Text> {
@@ -772,16 +660,6 @@ struct ItemLimitsV1 {
     is_for_scheduled: bool,
 }
 
-impl<'a> InsertV6<&'a str> {
-    pub(super) fn of(insert: &'a Insert) -> Self {
-        let limits = (0..).zip(&insert.items).filter_map(|(index, item)| {
-            let BacklogLimits { count, bytes, is_for_scheduled, age: _ } = item.limits?;
-            Some(ItemLimitsV1 { index, count, bytes, is_for_scheduled })
-        });
-        Self { insert: InsertV5::of(insert), limits: limits.collect() }
-    }
-}
-
 impl InsertV6<Text> {
     fn into_insert(self) -> Result<Insert, CodecError> {
         let mut insert = self.insert.into_insert()?;
@@ -811,22 +689,6 @@ struct CompressedContentV1 {
     index: u32,
     original_bytes: u32,
     frame: Bytes,
-}
-
-impl<'a> InsertV7<&'a str> {
-    pub(super) fn of(insert: &'a Insert) -> Self {
-        let contents: Vec<_> = (0..)
-            .zip(&insert.items)
-            .filter_map(|(index, item)| {
-                let CompressedContent { original_bytes, frame } = item.compressed.clone()?;
-                Some(CompressedContentV1 { index, original_bytes, frame })
-            })
-            .collect();
-
-        let original_bytes =
-            contents.iter().map(|content| content.original_bytes).fold(0, u32::saturating_add);
-        Self { original_bytes: original_bytes.to_be_bytes(), insert: InsertV6::of(insert), contents }
-    }
 }
 
 pub(super) fn original_bytes_of_insert_v7(bytes: &[u8]) -> usize {
@@ -1019,12 +881,6 @@ pub(super) struct AcksV1<S> {
     acks: Vec<([u8; 16], Option<S>)>,
 }
 
-impl<'a> AcksV1<&'a str> {
-    pub(super) fn of(acks: &'a [Ack]) -> Self {
-        Self { acks: acks.iter().map(|ack| (ack.message.0.into_bytes(), ack.reply.as_deref())).collect() }
-    }
-}
-
 pub(super) fn decode_acks(bytes: &[u8]) -> Result<Vec<Ack>, CodecError> {
     let AcksV1 { acks } = decode_body::<AcksV1<Text>>(bytes)?;
     Ok(acks
@@ -1079,7 +935,7 @@ impl ClaimOneV1 {
             owner: claim.owner.0,
             term: claim.term,
             message: claim.message.0.into_bytes(),
-            lease_ms: millis(claim.lease),
+            lease_ms: millis(claim.claim_duration),
         }
     }
 
@@ -1088,7 +944,7 @@ impl ClaimOneV1 {
             owner: NodeId(self.owner),
             term: self.term,
             message: MessageId(Uuid::from_bytes(self.message)),
-            lease: Duration::from_millis(self.lease_ms),
+            claim_duration: Duration::from_millis(self.lease_ms),
             tenant_limit,
         }
     }

@@ -218,7 +218,7 @@ impl Export {
                 // A claim is not copied. Its attempt may have reached the target, so record it.
                 let interrupted = delivery
                     .as_ref()
-                    .and_then(|delivery| Some(delivery.lease?.unreported_attempt(delivery.attempt)));
+                    .and_then(|delivery| Some(delivery.holder?.unreported_attempt(delivery.attempt)));
                 batch.attempts.extend(interrupted.map(|attempt| (stored.message.id, attempt)));
                 let stored = StoredMessage { delivery: delivery.map(delivery_state), ..stored };
                 // Its delivery row is missing or damaged.
@@ -364,7 +364,7 @@ fn delivery_state(delivery: DeliveryRow) -> DeliveryState {
         attempt,
         retry_count,
         may_have_arrived,
-        lease,
+        holder,
         error,
         // These are part of `ends_at`.
         expires_at: _,
@@ -378,7 +378,7 @@ fn delivery_state(delivery: DeliveryRow) -> DeliveryState {
         bytes: _,
         flow: _,
     } = delivery;
-    let claimed = lease.is_some();
+    let claimed = holder.is_some();
     DeliveryState {
         status: status.after(Transition::Release, retry_count > 0).unwrap_or(status),
         due,

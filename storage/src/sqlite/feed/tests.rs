@@ -1,5 +1,5 @@
 //! Tests the feed through leadership changes and through lost and repeated proposals: every slot is returned,
-//! and unused claims are released instead of waiting for the end of their leases.
+//! and unused claims are released instead of being left to expire.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -77,7 +77,7 @@ pub(in crate::sqlite) struct SweepPreview {
 }
 
 impl Reader {
-    /// Targets with due messages (including expired leases), and when the next other message becomes due.
+    /// Targets with due messages (including expired claims), and when the next other message becomes due.
     ///
     /// # Errors
     /// The database cannot be read.
@@ -85,7 +85,7 @@ impl Reader {
         let Some(writer) = &self.writer else { return Ok((Vec::new(), None)) };
         // In this order, because a message whose claim ends in between is waiting afterwards.
         let (mut due, mut next) =
-            writer.expired_leases(now).await.inspect_err(|error| self.report_damage(error))?;
+            writer.expired_claims(now).await.inspect_err(|error| self.report_damage(error))?;
         for (target, first) in self.first_due().await? {
             if first <= now {
                 due.insert(target);
@@ -117,20 +117,20 @@ impl Reader {
     }
 
     /// The claimed messages of each flow of a target. Forces no commit.
-    pub(in crate::sqlite) async fn leases(&self, target: &ServiceName) -> FlowCounts {
+    pub(in crate::sqlite) async fn claim_counts(&self, target: &ServiceName) -> FlowCounts {
         match &self.writer {
-            Some(writer) => writer.leases(target).await,
+            Some(writer) => writer.claim_counts(target).await,
             None => FlowCounts::default(),
         }
     }
 
-    /// The targets with a lease that has expired at `now`. Forces no commit.
-    pub(in crate::sqlite) async fn expired_leases(
+    /// The targets with a claim that has expired at `now`. Forces no commit.
+    pub(in crate::sqlite) async fn expired_claims(
         &self,
         now: Timestamp,
     ) -> Result<BTreeSet<ServiceName>, DbError> {
         let Some(writer) = &self.writer else { return Ok(BTreeSet::new()) };
-        Ok(writer.expired_leases(now).await.inspect_err(|error| self.report_damage(error))?.0)
+        Ok(writer.expired_claims(now).await.inspect_err(|error| self.report_damage(error))?.0)
     }
 
     /// The newest message of a target, or of one of its flows, that is due at `now` and has not failed yet.

@@ -34,7 +34,7 @@ impl Store {
         if !reader.has_due(target, clock.now()).await? {
             return Ok(false);
         }
-        Ok(!feed.flows.is_held_back(target) || reader.expired_leases(clock.now()).await?.contains(target))
+        Ok(!feed.flows.is_held_back(target) || reader.expired_claims(clock.now()).await?.contains(target))
     }
 
     /// Reads the messages of granted leases, and postpones those that are damaged on this node.
@@ -115,7 +115,7 @@ impl ConsumerQueue for Store {
                 owner: NodeId::CONSUMER,
                 term: 0,
                 message,
-                lease: take.lease,
+                claim_duration: take.lease,
                 // No consumer gets these messages.
                 tenant_limit: None,
             }),

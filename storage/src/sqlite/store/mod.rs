@@ -360,8 +360,8 @@ impl MessageStore for Store {
         Ok(self.inner.ports.reader.queues(&*self.inner.ports.clock).count_due(target).await?)
     }
 
-    async fn count_leases(&self, target: &ServiceName) -> Result<FlowCounts, StoreError> {
-        Ok(self.inner.ports.reader.leases(target).await)
+    async fn count_claims(&self, target: &ServiceName) -> Result<FlowCounts, StoreError> {
+        Ok(self.inner.ports.reader.claim_counts(target).await)
     }
 
     async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError> {

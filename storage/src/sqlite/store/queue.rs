@@ -130,11 +130,11 @@ impl DeliveryQueue for Store {
 
     async fn claim(&self, free_slots: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
         let ports = &self.inner.ports;
-        // An entry would find nothing, unless it ends a lease that counts towards a tenant's limit.
+        // An entry would find nothing, unless it ends a claim that counts towards a tenant's limit.
         let is_held_back = |want: &FreeSlots| ports.feed.flows.is_held_back(&want.target);
         if !free_slots.is_empty()
             && free_slots.iter().all(is_held_back)
-            && ports.reader.expired_leases(ports.clock.now()).await?.is_empty()
+            && ports.reader.expired_claims(ports.clock.now()).await?.is_empty()
         {
             return Ok(Vec::new());
         }
@@ -147,7 +147,7 @@ impl DeliveryQueue for Store {
         &self,
         target: &ServiceName,
         paused_tenant: Option<TenantKey>,
-        lease: Duration,
+        claim_duration: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
         let ports = &self.inner.ports;
@@ -163,7 +163,8 @@ impl DeliveryQueue for Store {
         let Some(message) = untried.or_else(|| search.fallback.map(|(id, _)| id)) else { return Ok(None) };
 
         let tenant_limit = ports.feed.slots().flow_rules(target).tenant_limit;
-        let command = |owner, term| Command::ClaimOne(ClaimOne { owner, term, message, lease, tenant_limit });
+        let command =
+            |owner, term| Command::ClaimOne(ClaimOne { owner, term, message, claim_duration, tenant_limit });
         Ok(self.propose_claim(command, deadline).await?.pop())
     }
 

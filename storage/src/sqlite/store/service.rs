@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::takes::{self, AbandonedTake};
 use super::{Inner, StorePorts, scrub};
 
-/// Time limit for releasing unused claims. If it passes, their leases soon end anyway.
+/// Time limit for releasing unused claims. If it passes, they soon expire anyway.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit when the node stops.
 const SHUTDOWN_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -143,7 +143,7 @@ async fn shrink(inner: &Inner, stop: &CancellationToken) {
     }
 }
 
-/// Releases claims that came too late to be handed over, so that no message waits for an unused lease.
+/// Releases claims that came too late to be handed over, so that no message waits until they expire.
 async fn release_unused_claims(inner: &Inner, stop: &CancellationToken) {
     let work = async {
         loop {

@@ -90,8 +90,8 @@ struct ReservedSlots<'a> {
 impl<'a> ReservedSlots<'a> {
     fn reserve(feed: &'a Feed, targets: Vec<ServiceName>) -> Self {
         let free = targets.into_iter().filter_map(|target| {
-            let lease = feed.slots().try_reserve(&target, BYTES_PER_SUCCESSOR)?;
-            Some(FreeSlots { target, count: 1, lease, max_bytes: BYTES_PER_SUCCESSOR })
+            let claim_duration = feed.slots().try_reserve(&target, BYTES_PER_SUCCESSOR)?;
+            Some(FreeSlots { target, count: 1, claim_duration, max_bytes: BYTES_PER_SUCCESSOR })
         });
         Self { feed, free: free.collect() }
     }

@@ -53,7 +53,7 @@ pub(in crate::sqlite) const UNREPORTED_ERROR: &str =
 
 /// The owner of a claim, and its duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::sqlite) struct Lease {
+pub(in crate::sqlite) struct Holder {
     pub(in crate::sqlite) owner: NodeId,
     /// The term of a node's claim. A consumer's lease has the tag of its take here, or 0.
     pub(in crate::sqlite) term: u64,
@@ -61,14 +61,14 @@ pub(in crate::sqlite) struct Lease {
     pub(in crate::sqlite) lease_end: Timestamp,
 }
 
-impl Lease {
+impl Holder {
     /// The tag of the take that has granted it.
     pub(in crate::sqlite) fn tag(&self) -> Option<TakeTag> {
         TakeTag::new(self.term).filter(|_| self.owner == NodeId::CONSUMER)
     }
 
     /// Whether the claim names its holder. A consumer's claim has no term.
-    pub(in crate::sqlite) fn is_held_by(&self, claim: &Claim) -> bool {
+    pub(in crate::sqlite) fn holds(&self, claim: &Claim) -> bool {
         self.owner == claim.owner && (self.owner == NodeId::CONSUMER || self.term == claim.term)
     }
 
@@ -114,7 +114,7 @@ pub(in crate::sqlite) struct DeliveryRow {
     pub(in crate::sqlite) attempt: u32,
     pub(in crate::sqlite) retry_count: u32,
     pub(in crate::sqlite) may_have_arrived: bool,
-    pub(in crate::sqlite) lease: Option<Lease>,
+    pub(in crate::sqlite) holder: Option<Holder>,
     pub(in crate::sqlite) error: Option<Arc<str>>,
     /// Its size in its target's backlog.
     pub(in crate::sqlite) bytes: u64,
@@ -145,7 +145,7 @@ impl DeliveryRow {
 
     /// When its next attempt is due; `None` while it is claimed or behind.
     pub(in crate::sqlite) fn retry_at(&self) -> Option<Timestamp> {
-        (self.lease.is_none() && self.due < Timestamp::MAX).then_some(self.due)
+        (self.holder.is_none() && self.due < Timestamp::MAX).then_some(self.due)
     }
 
     /// When the message ends if it is still waiting then.
@@ -169,7 +169,7 @@ impl DeliveryRow {
             attempt,
             retry_count,
             may_have_arrived,
-            lease,
+            holder,
             error,
             bytes: _,
             position,
@@ -181,7 +181,7 @@ impl DeliveryRow {
         sum.int(created_at.as_millis()).int(due.as_millis());
         sum.option(expires_at.map(Timestamp::as_millis)).int(too_old_at.as_millis());
         sum.int(i64::from(*attempt)).int(i64::from(*retry_count)).int(i64::from(*may_have_arrived));
-        if let Some(Lease { owner, term, claimed_at, lease_end }) = lease {
+        if let Some(Holder { owner, term, claimed_at, lease_end }) = holder {
             sum.int(owner.0.cast_signed()).int(term.cast_signed());
             sum.int(claimed_at.as_millis()).int(lease_end.as_millis());
         }
@@ -213,8 +213,8 @@ pub(in crate::sqlite) fn select_all() -> String {
 /// Reads a row, and checks it against its checksum; `None` if an outer join found nothing.
 pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<Option<DeliveryRow>, DbError> {
     let Some(id) = column::optional_uuid(row, "d.id")?.map(MessageId) else { return Ok(None) };
-    let lease = match column::get::<Option<i64>>(row, "d.owner")? {
-        Some(owner) => Some(Lease {
+    let holder = match column::get::<Option<i64>>(row, "d.owner")? {
+        Some(owner) => Some(Holder {
             owner: NodeId(owner.cast_unsigned()),
             term: column::unsigned(row, "d.term")?,
             claimed_at: column::time(row, "d.claimed_at")?,
@@ -243,7 +243,7 @@ pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<Option<DeliveryRow>, Db
         attempt: column::get(row, "d.attempt")?,
         retry_count: column::get(row, "d.retry_count")?,
         may_have_arrived: column::get(row, "d.may_have_arrived")?,
-        lease,
+        holder,
         error: column::optional_text(row, "d.error_message")?,
         bytes: column::unsigned(row, "d.bytes")?,
         position,
@@ -272,7 +272,7 @@ fn bind(query: Query, delivery: &DeliveryRow) -> Query {
         attempt,
         retry_count,
         may_have_arrived,
-        lease,
+        holder,
         error,
         bytes,
         position,
@@ -292,10 +292,10 @@ fn bind(query: Query, delivery: &DeliveryRow) -> Query {
         .bind(i64::from(*attempt))
         .bind(i64::from(*retry_count))
         .bind(i64::from(*may_have_arrived))
-        .bind(lease.map(|lease| lease.owner.0.cast_signed()))
-        .bind(lease.map(|lease| lease.term.cast_signed()))
-        .bind(lease.map(|lease| lease.claimed_at.as_millis()))
-        .bind(lease.map(|lease| lease.lease_end.as_millis()))
+        .bind(holder.map(|holder| holder.owner.0.cast_signed()))
+        .bind(holder.map(|holder| holder.term.cast_signed()))
+        .bind(holder.map(|holder| holder.claimed_at.as_millis()))
+        .bind(holder.map(|holder| holder.lease_end.as_millis()))
         .bind(error.clone())
         .bind(i64::from(delivery.checksum()))
         .bind(bytes.cast_signed())
@@ -389,19 +389,19 @@ pub(in crate::sqlite) async fn waiting_in_flow(
 }
 
 /// Counts the claimed rows of each target and flow.
-pub(in crate::sqlite) async fn count_leases(
+pub(in crate::sqlite) async fn count_claims(
     connection: &mut SqliteConnection,
 ) -> Result<HashMap<ServiceName, FlowCounts>, DbError> {
     const SELECT: &str = "SELECT d.target AS target, d.flow AS flow, count(*) AS count \
          FROM deliveries d INDEXED BY deliveries_lease WHERE d.owner IS NOT NULL GROUP BY d.target, d.flow";
     let rows = sqlx::query(SELECT).fetch_all(connection).await.map_err(DbError::sql("counting leases"))?;
 
-    let mut leases = HashMap::<_, FlowCounts>::new();
+    let mut claim_counts = HashMap::<_, FlowCounts>::new();
     for row in &rows {
-        let counts = leases.entry(column::parse(row, "target")?).or_default();
+        let counts = claim_counts.entry(column::parse(row, "target")?).or_default();
         counts.add(column::flow(row, "flow")?, column::unsigned(row, "count")?);
     }
-    Ok(leases)
+    Ok(claim_counts)
 }
 
 /// Counts the consumers' leases with each tag.
@@ -421,8 +421,8 @@ pub(in crate::sqlite) async fn count_tags(
     Ok(tags)
 }
 
-/// Reads the claimed rows by the end of their lease.
-pub(in crate::sqlite) async fn leased(
+/// Reads the claimed rows by the end of their claim.
+pub(in crate::sqlite) async fn claimed(
     connection: &mut SqliteConnection,
     from: IndexPosition,
     limit: usize,

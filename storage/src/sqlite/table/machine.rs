@@ -80,7 +80,7 @@ pub(in crate::sqlite) async fn write_mark(
         next_seq,
         late_settles,
         backlog: _,
-        leases: _,
+        claim_counts: _,
         tags: _,
         first_due_bounds: _,
         ensured_migrations: _,

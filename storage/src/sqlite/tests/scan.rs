@@ -106,7 +106,7 @@ async fn a_node_that_caches_rows_decides_like_one_that_reads_them_all() {
             on_both(millis, mixed).await;
         }
         let mut ids = granted(on_both(millis, take(1 + (round * 17 % 70) as u32)).await);
-        // Some leases expire, and some messages end wherever they are.
+        // Some claims expire, and some messages end wherever they are.
         ids.truncate(ids.len() * 9 / 10);
         ids.extend([id(round * 22), id(round * 22 + 422)]);
         on_both(millis, ack(&ids)).await;

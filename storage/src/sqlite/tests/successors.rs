@@ -148,7 +148,7 @@ async fn a_claim_whose_term_has_ended_meanwhile_is_released_with_its_slot() {
 }
 
 #[tokio::test]
-async fn the_claim_ends_no_expired_lease_whose_result_is_still_to_come() {
+async fn the_command_ends_no_expired_claim_whose_result_is_still_to_come() {
     let (leader, head) = Leader::new(&["a", "b", "a"]).await;
     let other = leader.store.claim(one_slot(), leader.deadline()).await.unwrap().remove(0).claim;
     leader.clock.advance(LEASE * 2);

@@ -51,7 +51,7 @@ impl Node {
             clock: Arc::new(RealClock),
             ids: ids.clone(),
             slots: slots.clone(),
-            outbox: None,
+            publisher: None,
             control: None,
             metrics: Metrics::register(&Registry::new()).unwrap(),
         };

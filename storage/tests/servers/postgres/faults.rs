@@ -13,7 +13,7 @@ use hub_core::port::{
     HoldResolution, MessageStore, StoreError, Take, TransactionStore,
 };
 use hub_core::transaction::TransactionId;
-use hub_storage::postgres::{DeadLetterNotice, Outbox, Outgoing};
+use hub_storage::postgres::{BrokerPublisher, DeadLetterNotice, Outgoing};
 use hub_storage::suite::RealClock;
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -88,11 +88,11 @@ pub(super) async fn behind_proxy() -> (TestDatabase, Proxy, Node) {
     behind_proxy_with(None).await
 }
 
-async fn behind_proxy_with(outbox: Option<Arc<dyn Outbox>>) -> (TestDatabase, Proxy, Node) {
+async fn behind_proxy_with(publisher: Option<Arc<dyn BrokerPublisher>>) -> (TestDatabase, Proxy, Node) {
     let db = TestDatabase::migrated().await;
     let proxy = Proxy::start(&db.url).await;
     let node = Node::start_with_ports(
-        |ports| ports.outbox = outbox,
+        |ports| ports.publisher = publisher,
         proxy.url(),
         1,
         Arc::new(RealClock),
@@ -138,11 +138,11 @@ async fn an_answer_lost_after_the_commit_is_asked_for_again() {
     node.stop().await;
 }
 
-/// An outbox whose broker accepts everything.
+/// A publisher whose broker accepts everything.
 #[derive(Default)]
-struct RecordingOutbox(Mutex<Vec<MessageId>>);
+struct RecordingPublisher(Mutex<Vec<MessageId>>);
 
-impl Outbox for RecordingOutbox {
+impl BrokerPublisher for RecordingPublisher {
     fn reserve(&self, _: &ServiceName) -> Option<Duration> {
         Some(Duration::from_secs(25))
     }
@@ -158,7 +158,7 @@ impl Outbox for RecordingOutbox {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_whose_answer_was_lost_is_published_at_once() {
-    let recorder = Arc::new(RecordingOutbox::default());
+    let recorder = Arc::new(RecordingPublisher::default());
     let (db, proxy, node) = behind_proxy_with(Some(recorder.clone())).await;
     let (message, result) = accept_unanswered(&db, &proxy, &node, None).await;
     assert!(!result.unwrap(), "it is the first, not a replay");
@@ -168,7 +168,7 @@ async fn a_message_whose_answer_was_lost_is_published_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_whose_outcome_stayed_unknown_is_found_at_once_to_be_published() {
-    let (db, proxy, node) = behind_proxy_with(Some(Arc::<RecordingOutbox>::default())).await;
+    let (db, proxy, node) = behind_proxy_with(Some(Arc::<RecordingPublisher>::default())).await;
     let (message, result) = accept_unanswered(&db, &proxy, &node, Some(Duration::from_secs(3))).await;
     assert!(matches!(result, Err(StoreError::Unknown(_))), "{result:?}");
     proxy.set_down(false);

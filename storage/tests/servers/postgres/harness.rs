@@ -165,7 +165,7 @@ impl Node {
             clock: Arc::clone(&clock),
             ids: ids.clone(),
             slots: slots.clone(),
-            outbox: None,
+            publisher: None,
             control: None,
             metrics: Metrics::register(&Registry::new()).unwrap(),
         };

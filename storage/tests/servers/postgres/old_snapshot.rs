@@ -174,7 +174,7 @@ async fn the_sums_of_the_backlogs_skip_the_dead_rows_of_settled_claims() {
 
     let from_the_start = blocks_read(&db, SUM_BACKLOGS, "0").await;
     let from_the_floor =
-        blocks_read(&db, SUM_BACKLOGS, &internals::lease_floor(&node.store).to_string()).await;
+        blocks_read(&db, SUM_BACKLOGS, &internals::claim_floor(&node.store).to_string()).await;
     assert!(from_the_floor * 3 < from_the_start, "{from_the_floor} of {from_the_start} blocks");
     node.stop().await;
 }

@@ -11,7 +11,7 @@ use hub_core::id::ServiceName;
 use hub_core::port::{Claimed, Clock, DeliveryQueue, FreeSlots, QueueSignal, StoreError};
 use hub_core::time::Timestamp;
 use hub_storage::rabbitmq::internals::QueueState;
-use hub_storage::rabbitmq::{OutboxStore, Prefix, Queue};
+use hub_storage::rabbitmq::{Prefix, Queue, RowStore};
 use hub_storage::suite::{
     self, BACKLOG, Harness, INSTALL_MANUAL_CLOCK, ManualClock, RealClock, database_clock_hook,
     make_partitions,
@@ -23,8 +23,8 @@ use super::harness::{Hub, clone_database, database, options, sql, virtual_host};
 
 const CLAIMABLE: &str = "SELECT count(*) FROM deliveries WHERE target = $1 AND owner IS NULL AND due <= hub_now() \
      AND (expires_at IS NULL OR expires_at > hub_now())";
-/// Returns once no other statement is busy with an expired lease.
-const AWAIT_LEASE_SCAN: &str =
+/// Returns once no other statement is busy with an expired claim.
+const AWAIT_EXPIRY_SCAN: &str =
     "SELECT id FROM deliveries WHERE owner IS NOT NULL AND lease_end <= hub_now() FOR UPDATE";
 
 /// A node's queue that waits for messages in transit. The suite expects messages immediately, but a broker
@@ -32,7 +32,7 @@ const AWAIT_LEASE_SCAN: &str =
 struct WaitingQueue {
     queue: Queue,
     state: QueueState,
-    rows: Box<dyn OutboxStore>,
+    rows: Box<dyn RowStore>,
     database: Mutex<PgConnection>,
 }
 
@@ -67,7 +67,7 @@ impl DeliveryQueue for WaitingQueue {
     }
 
     async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
-        // This detects expired leases.
+        // This detects expired claims.
         self.queue.due().await?;
         for want in &wants {
             self.wait_for_arrival(want, deadline).await?;
@@ -95,10 +95,10 @@ impl DeliveryQueue for WaitingQueue {
         &self,
         target: &ServiceName,
         paused_tenant: Option<TenantKey>,
-        lease: Duration,
+        claim_duration: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
-        self.queue.claim_untried(target, paused_tenant, lease, deadline).await
+        self.queue.claim_untried(target, paused_tenant, claim_duration, deadline).await
     }
 
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError> {
@@ -107,7 +107,7 @@ impl DeliveryQueue for WaitingQueue {
 
     async fn due(&self) -> Result<(Vec<ServiceName>, Option<Timestamp>), StoreError> {
         let due = self.queue.due().await;
-        sqlx::query(AWAIT_LEASE_SCAN).execute(&mut *self.database.lock().await).await.unwrap();
+        sqlx::query(AWAIT_EXPIRY_SCAN).execute(&mut *self.database.lock().await).await.unwrap();
         due
     }
 

@@ -136,7 +136,7 @@ impl Hub {
             ids,
             slots: slots.clone(),
             control: None,
-            outbox: Some(Arc::new(broker.publisher_handle())),
+            publisher: Some(Arc::new(broker.publisher_handle())),
             metrics: postgres::Metrics::register(&registry).unwrap(),
         };
         let (store_service, store) = settings.build(ports).unwrap();

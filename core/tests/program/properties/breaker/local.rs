@@ -241,7 +241,7 @@ fn a_clock_that_is_off_does_not_silence_an_objection() {
 }
 
 #[test]
-fn a_probe_ends_before_a_clock_that_is_ahead_can_end_its_lease() {
+fn a_probe_ends_before_a_clock_that_is_ahead_can_end_its_grant() {
     let service = service();
     let phase = Phase::Open { opened_at: at(-1), retry_at: at(0), retry_after_until: None };
     let mut record = Record { epoch: 4, phase, ..Record::default() };
@@ -259,7 +259,7 @@ fn a_probe_ends_before_a_clock_that_is_ahead_can_end_its_lease() {
 
 #[test]
 fn a_probe_that_was_given_back_goes_to_another_message_and_its_outcome_is_kept() {
-    let mut record = leased(4);
+    let mut record = granted(4);
     let mut local = LocalBreaker::default();
     let Gate::Allow(pass) = gate(&local, &record, true, 1) else { panic!("no probe") };
     let started = local.begin(pass, &CONFIG, at(1));
@@ -273,23 +273,23 @@ fn a_probe_that_was_given_back_goes_to_another_message_and_its_outcome_is_kept()
     assert_eq!(local.unreported_outcome(Some(&record)), None);
 }
 
-/// A record under a lease of this node that a delivery must use within 3 s.
-fn leased(epoch: u64) -> Record {
+/// A record under a grant of this node that a delivery must use within 3 s.
+fn granted(epoch: u64) -> Record {
     let probe = Probe { node: ME, granted_at: at(0), begin_before: at(3_000), lease_until: at(10_000) };
     Record { epoch, phase: Phase::HalfOpen { opened_at: at(0), probe }, ..Record::default() }
 }
 
 #[test]
-fn a_lease_that_nobody_uses_goes_to_the_next_who_asks() {
+fn a_grant_that_nobody_uses_goes_to_the_next_who_asks() {
     let service = service();
-    let mut record = leased(4);
+    let mut record = granted(4);
     let mut local = LocalBreaker::default();
     local.granted(4);
-    assert_eq!(local.return_lease(&record, ME, at(2_999)), Some(at(3_000)), "there is still time");
+    assert_eq!(local.return_grant(&record, ME, at(2_999)), Some(at(3_000)), "there is still time");
     assert_eq!(local.unreported_outcome(Some(&record)), None);
-    assert_eq!(local.return_lease(&record, ME, at(3_000)), Some(at(3_000)));
+    assert_eq!(local.return_grant(&record, ME, at(3_000)), Some(at(3_000)));
     assert_eq!(local.unreported_outcome(Some(&record)), Some((4, ProbeOutcome::Unused)));
-    assert_eq!(local.return_lease(&record, ME, at(3_001)), None, "each lease is given back once");
+    assert_eq!(local.return_grant(&record, ME, at(3_001)), None, "each grant is given back once");
     assert_eq!(
         gate(&local, &record, true, 2_000),
         Gate::BlockedUntil(at(10_000)),
@@ -299,20 +299,20 @@ fn a_lease_that_nobody_uses_goes_to_the_next_who_asks() {
     assert_eq!(refused, Err(Refused::NotHolder));
     record.complete_probe(&cx(&service, &CONFIG, 3_010), ME, 4, ProbeOutcome::Unused).unwrap();
     assert_eq!((record.epoch, record.trip_count, record.retry_at()), (5, 0, Some(at(3_010))));
-    // Another node may ask for the next lease at once; this one lets the others ask first.
+    // Another node may ask for the next grant at once; this one lets the others ask first.
     assert_eq!(gate(&LocalBreaker::default(), &record, true, 3_010), Gate::RequestProbe { epoch: 5 });
     assert_eq!(gate(&local, &record, true, 3_010), Gate::BlockedUntil(at(4_000)));
     assert_eq!(gate(&local, &record, true, 4_000), Gate::RequestProbe { epoch: 5 });
     record.request_probe(&cx(&service, &CONFIG, 3_020), NodeId(2), 5).unwrap();
-    assert_eq!(local.return_lease(&record, ME, at(9_000)), None, "it is another node's");
+    assert_eq!(local.return_grant(&record, ME, at(9_000)), None, "it is another node's");
 }
 
 #[test]
-fn a_lease_runs_out_by_itself_if_the_target_may_be_busy_with_its_probe() {
-    let record = leased(4);
+fn a_grant_runs_out_by_itself_if_the_target_may_be_busy_with_its_probe() {
+    let record = granted(4);
     let late = at(3_000);
     let mut restarted = LocalBreaker::default();
-    assert_eq!(restarted.return_lease(&record, ME, late), None, "an earlier process may have used it");
+    assert_eq!(restarted.return_grant(&record, ME, late), None, "an earlier process may have used it");
     let begin = || {
         let mut local = LocalBreaker::default();
         local.on_probe_requested(3, at(0));
@@ -322,15 +322,15 @@ fn a_lease_runs_out_by_itself_if_the_target_may_be_busy_with_its_probe() {
         (local, started)
     };
     let (mut local, started) = begin();
-    assert_eq!(local.return_lease(&record, ME, late), None, "it is under way");
+    assert_eq!(local.return_grant(&record, ME, late), None, "it is under way");
     local.finish(started, &call(Evidence::NotCounted), &CONFIG, late);
-    assert_eq!(local.return_lease(&record, ME, late), Some(late), "it has ended without evidence");
+    assert_eq!(local.return_grant(&record, ME, late), Some(late), "it has ended without evidence");
     let (mut local, started) = begin();
     local.cancel(started);
     local.granted(4);
-    assert_eq!(local.return_lease(&record, ME, late), None, "it was cut off");
+    assert_eq!(local.return_grant(&record, ME, late), None, "it was cut off");
     local.on_probe_requested(5, at(10_000));
-    assert_eq!(local.return_lease(&leased(6), ME, late), Some(late), "the next lease can be returned");
+    assert_eq!(local.return_grant(&granted(6), ME, late), Some(late), "the next grant can be returned");
 }
 
 #[test]
@@ -421,21 +421,21 @@ fn the_checks_catch_a_stolen_probe_a_closing_without_deliveries_and_a_breaker_th
     let cx = cx(&service, &CONFIG, 0);
     let phase = Phase::Open { opened_at: at(-1), retry_at: at(0), retry_after_until: None };
     let open = Record { epoch: 4, phase, ..Record::default() };
-    let mut leased = open.clone();
-    leased.request_probe(&cx, ME, 4).unwrap();
-    assert_eq!(invariant::breaker_step(&open, &leased, at(0)), Ok(()));
-    let Phase::HalfOpen { opened_at, probe } = leased.phase else { panic!("not half-open") };
+    let mut granted = open.clone();
+    granted.request_probe(&cx, ME, 4).unwrap();
+    assert_eq!(invariant::breaker_step(&open, &granted, at(0)), Ok(()));
+    let Phase::HalfOpen { opened_at, probe } = granted.phase else { panic!("not half-open") };
     let stolen = Phase::HalfOpen { opened_at, probe: Probe { node: NodeId(2), ..probe } };
-    let stolen = Record { phase: stolen, epoch: leased.epoch + 1, ..leased.clone() };
-    assert!(invariant::breaker_step(&leased, &stolen, at(1)).is_err());
-    let mut closed = leased.clone();
-    closed.complete_probe(&cx, ME, leased.epoch, ProbeOutcome::Succeeded).unwrap();
-    closed.complete_probe(&cx, ME, leased.epoch + 1, ProbeOutcome::Succeeded).unwrap();
-    assert_eq!(invariant::breaker_step(&leased, &closed, at(1)), Ok(()));
+    let stolen = Record { phase: stolen, epoch: granted.epoch + 1, ..granted.clone() };
+    assert!(invariant::breaker_step(&granted, &stolen, at(1)).is_err());
+    let mut closed = granted.clone();
+    closed.complete_probe(&cx, ME, granted.epoch, ProbeOutcome::Succeeded).unwrap();
+    closed.complete_probe(&cx, ME, granted.epoch + 1, ProbeOutcome::Succeeded).unwrap();
+    assert_eq!(invariant::breaker_step(&granted, &closed, at(1)), Ok(()));
     if let Some(last) = closed.transitions.back_mut() {
         last.reason = TransitionReason::LeaseEnded;
     }
-    assert!(invariant::breaker_step(&leased, &closed, at(1)).is_err());
+    assert!(invariant::breaker_step(&granted, &closed, at(1)).is_err());
     let retry_at = at(0).plus(Duration::from_secs(2 * 86_400));
     let phase = Phase::Open { opened_at: at(0), retry_at, retry_after_until: None };
     assert!(invariant::breaker(&Record { phase, ..open }, at(0)).is_err());

@@ -287,9 +287,9 @@ impl Model {
         if epoch != self.epoch {
             return false;
         }
-        let lease_over = matches!(self.is, ModelPhase::Half { until, .. } if until <= now);
+        let grant_over = matches!(self.is, ModelPhase::Half { until, .. } if until <= now);
         self.tick(defaults, now);
-        if !lease_over && epoch != self.epoch || self.mode != Mode::Auto {
+        if !grant_over && epoch != self.epoch || self.mode != Mode::Auto {
             return false;
         }
         match self.is {
@@ -340,8 +340,8 @@ impl Model {
         true
     }
 
-    /// Nothing was sent under the lease: anybody may ask for the next one.
-    pub(crate) fn return_lease(&mut self, (defaults, now): (Settings, i64), node: u64, epoch: u64) -> bool {
+    /// Nothing was sent under the grant: anybody may ask for the next one.
+    pub(crate) fn return_grant(&mut self, (defaults, now): (Settings, i64), node: u64, epoch: u64) -> bool {
         if !self.accepts_epoch((defaults, now), Some(epoch)) {
             return false;
         }

@@ -50,7 +50,7 @@ enum Step {
         throttled: bool,
         wait: Option<i64>,
     },
-    /// A node gives its lease back.
+    /// A node gives its grant back.
     Unused(u64, Epoch),
     /// Changes the cluster's defaults.
     Defaults(u8),
@@ -267,7 +267,7 @@ impl Harness {
                 let outcome = ProbeOutcome::Unused;
                 let done = BreakerCommand::ProbeDone { service, node: NodeId(node), epoch, outcome };
                 let took = matches!(self.breaker(done), Reply::Breaker(_));
-                return (took, self.plain.return_lease((defaults, now), node, plain));
+                return (took, self.plain.return_grant((defaults, now), node, plain));
             }
             Step::Override { epoch, mode, lasts } => {
                 let (epoch, plain) = epoch.map(|epoch| self.epoch(epoch)).unzip();

@@ -10,7 +10,7 @@ use hub_core::time::Timestamp;
 
 /// If the store rejects the results of more messages than this, the cause is not in single messages.
 const MAX_MESSAGES: usize = 100;
-/// How long a rejection is shown after its lease has expired. By then, the next attempt has repeated it, or
+/// How long a rejection is shown after its claim has expired. By then, the next attempt has repeated it, or
 /// the cause is gone.
 const RETENTION: Duration = Duration::from_secs(120);
 

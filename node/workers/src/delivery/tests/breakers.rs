@@ -27,7 +27,7 @@ impl Harness {
     }
 
     pub(super) fn set_breaker(&self, name: &str, record: Record) {
-        self.registry.send_modify(|state| {
+        self.control_state.send_modify(|state| {
             state.breakers.insert(name.parse().unwrap(), Arc::new(record));
         });
     }
@@ -128,13 +128,13 @@ async fn a_breaker_waits_for_no_pause_that_came_with_a_success() {
     .await;
     let harness = Harness::start(Options::default()).await;
     let config = Config { failure_threshold: 1, ..Config::default() };
-    harness.registry.send_modify(|state| state.breaker_defaults = config);
+    harness.control_state.send_modify(|state| state.breaker_defaults = config);
     harness.register(service("combat", &[&target.url]));
     let first = harness.send(harness.message("combat"));
     harness.wait_status(first, Status::Delivered).await;
     let second = harness.send(harness.message("combat"));
     harness.wait_status(second, Status::Retrying).await;
-    let state = harness.registry.borrow().clone();
+    let state = harness.control_state.borrow().clone();
     assert_eq!(breaker::tests::reported_retry_after(&harness.breakers, &state), None);
     harness.finish().await;
 }
@@ -161,7 +161,7 @@ async fn a_failed_test_is_not_logged_as_a_dead_letter() {
 async fn a_node_stops_by_itself_the_moment_its_verdict_turns() {
     let target = Target::start(|_| Action::Status(502)).await;
     let harness = Harness::start(Options::default()).await;
-    harness.registry.send_modify(|state| {
+    harness.control_state.send_modify(|state| {
         state.breaker_defaults = Config { failure_threshold: 3, ..Config::default() };
     });
     let mut failing = service("failing", &[&target.url]);
@@ -187,7 +187,7 @@ async fn a_node_stops_by_itself_the_moment_its_verdict_turns() {
 async fn failed_tests_of_a_service_never_hold_back_its_messages() {
     let target = Target::start(|number| Action::Status(if number < 20 { 500 } else { 200 })).await;
     let harness = Harness::start(Options::default()).await;
-    harness.registry.send_modify(|state| state.breaker_defaults = Config::default());
+    harness.control_state.send_modify(|state| state.breaker_defaults = Config::default());
     harness.register(service("tested", &[&target.url]));
     let name = "tested".parse().unwrap();
     for _ in 0..20 {
@@ -250,7 +250,7 @@ async fn the_holder_of_the_probe_sends_one_message_and_the_others_wait() {
         .wait("the probe", |rows| rows.iter().filter(|row| row.status == Status::Delivered).count() == 2)
         .await;
     harness.send_and_wait_elsewhere().await;
-    assert_eq!(target.requests().len(), 1, "each lease takes one outcome");
+    assert_eq!(target.requests().len(), 1, "each grant takes one outcome");
     // Another node's probe is not this one's.
     harness.set_breaker("probed", half_open(&harness, 5, hub_core::id::NodeId(1)));
     harness.send_and_wait_elsewhere().await;
@@ -263,7 +263,7 @@ async fn the_holder_of_the_probe_sends_one_message_and_the_others_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_test_that_is_the_probe_keeps_the_lease_until_its_answer_and_leaves_it_unused() {
+async fn a_test_that_is_the_probe_keeps_the_grant_until_its_answer_and_leaves_it_unused() {
     let target = Target::start(|_| Action::WhenOpened).await;
     let harness = Harness::start(Options::default()).await;
     let probed = service("probed", &[&target.url]);
@@ -287,7 +287,7 @@ async fn a_message_that_failed_as_the_probe_stays_behind_whatever_its_priority()
     harness.register(service("probed", &[&target.url]));
     let reset = Duration::from_secs(600);
     let config = Config { reset_timeout_s: 600, ..Config::default() };
-    harness.registry.send_modify(|state| state.breaker_defaults = config);
+    harness.control_state.send_modify(|state| state.breaker_defaults = config);
     harness.set_breaker("probed", half_open(&harness, 4, queue::NODE));
     let mut message = harness.message("probed");
     message.priority = hub_core::message::Priority::new(9).unwrap();

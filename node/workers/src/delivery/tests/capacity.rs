@@ -41,7 +41,7 @@ impl Harness {
     }
 
     pub(super) fn would_open_breaker(&self) -> bool {
-        let state = self.registry.borrow().clone();
+        let state = self.control_state.borrow().clone();
         breaker::tests::has_report(&self.breakers, &state)
     }
 

@@ -126,7 +126,7 @@ async fn assert_healthy_share(
     let fine = "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
     urls.push(serve(fine, AfterResponse::Stay, Arc::clone(&good), &mut servers));
     let harness = Harness::start(Options::default()).await;
-    harness.registry.send_modify(|state| state.breaker_defaults = Config::default());
+    harness.control_state.send_modify(|state| state.breaker_defaults = Config::default());
     let urls: Vec<&str> = urls.iter().map(String::as_str).collect();
     let mut combat = service("combat", &urls);
     combat.delivery.timeout_ms = u32::try_from(TIMEOUT.as_millis()).unwrap();

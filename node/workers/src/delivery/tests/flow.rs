@@ -138,7 +138,7 @@ async fn an_expired_message_is_not_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_claim_whose_lease_is_too_short_is_given_back_and_claimed_anew() {
+async fn a_claim_that_is_too_short_is_given_back_and_claimed_anew() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;
     harness.register(service("combat", &[&target.url]));
@@ -179,10 +179,10 @@ async fn a_result_counts_however_long_the_store_was_away() {
     harness.register(service("combat", &[&target.url]));
     let away = [&harness.queue.refuse_settles, &harness.queue.refuse_claims];
     away.iter().for_each(|refusals| refusals.store(u32::MAX, Ordering::SeqCst));
-    harness.queue.ends_leases.store(true, Ordering::SeqCst);
+    harness.queue.ends_claims.store(true, Ordering::SeqCst);
     let first = harness.send(harness.message("combat"));
     target.wait_for(1).await;
-    // The lease lasts 20 seconds. The store stays away for longer than the longest pause between two tries.
+    // The claim lasts 20 seconds. The store stays away for longer than the longest pause between two tries.
     tokio::time::sleep(Duration::from_millis(100)).await;
     harness.clock.advance(Duration::from_secs(30));
     let due = || harness.queue.signal(QueueSignal::Due("combat".parse().unwrap()));

@@ -17,8 +17,8 @@ async fn a_service_that_is_gone_is_paused_until_it_registers_again() {
     let id = harness.send(harness.message("combat"));
     let row = harness.wait_status(id, Status::Retrying).await;
     assert_eq!(row.retry_count, 0, "it is not the message's fault");
-    let mut registry = harness.registry.subscribe();
-    let paused = registry.wait_for(|state| state.services.values().all(|service| service.paused));
+    let mut control_state = harness.control_state.subscribe();
+    let paused = control_state.wait_for(|state| state.services.values().all(|service| service.paused));
     let pause = {
         let state = tokio::time::timeout(Duration::from_secs(60), paused).await.unwrap().unwrap();
         state.services.values().next().unwrap().pause.clone().unwrap()
@@ -39,10 +39,10 @@ async fn a_message_that_gets_410_again_after_a_resume_lets_the_others_go_first_a
     harness.control.register("combat", &target.url, HealthCheck::default());
     let name: ServiceName = "combat".parse().unwrap();
     let bad = harness.send_bad("combat");
-    let mut registry = harness.registry.subscribe();
-    let paused = registry.wait_for(|state| state.services[&name].paused);
+    let mut control_state = harness.control_state.subscribe();
+    let paused = control_state.wait_for(|state| state.services[&name].paused);
     drop(tokio::time::timeout(Duration::from_secs(60), paused).await.unwrap().unwrap());
-    let pause = registry.borrow().services[&name].pause.clone().unwrap();
+    let pause = control_state.borrow().services[&name].pause.clone().unwrap();
     assert_eq!(pause.comment.as_deref(), Some(format!("message {bad}").as_str()));
     harness.wait_status(bad, Status::Retrying).await;
 
@@ -55,7 +55,7 @@ async fn a_message_that_gets_410_again_after_a_resume_lets_the_others_go_first_a
     harness.queue.expedite_retries(&name, RetryScope::Planned, 1);
     let row = harness.wait_status(bad, Status::DeadLetter).await;
     assert_eq!(row.ends.last().unwrap().outcome, SettleOutcome::Dead(DeadReason::Gone));
-    assert!(!harness.registry.borrow().services[&name].paused);
+    assert!(!harness.control_state.borrow().services[&name].paused);
     harness.finish().await;
 }
 

@@ -15,7 +15,7 @@ const NAME: &str = "combat";
 /// Uses the default breaker.
 async fn start(urls: &[&str]) -> Harness {
     let harness = Harness::start(Options::default()).await;
-    harness.registry.send_modify(|state| state.breaker_defaults = Config::default());
+    harness.control_state.send_modify(|state| state.breaker_defaults = Config::default());
     let mut service = service(NAME, urls);
     service.retry.max_retries = Some(20);
     harness.register(service);

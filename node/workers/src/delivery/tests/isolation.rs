@@ -14,7 +14,7 @@ impl Harness {
     /// A harness whose breakers have the default settings.
     pub(super) async fn with_default_breakers() -> Self {
         let harness = Self::start(Options::default()).await;
-        harness.registry.send_modify(|state| state.breaker_defaults = Config::default());
+        harness.control_state.send_modify(|state| state.breaker_defaults = Config::default());
         harness
     }
 

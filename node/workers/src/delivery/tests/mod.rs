@@ -80,9 +80,9 @@ struct Harness {
     queue: Arc<FakeQueue>,
     handle: Handle,
     breakers: breaker::Handle,
-    registry: watch::Sender<State>,
+    control_state: watch::Sender<State>,
     /// The control group, which pauses services. Each command that it applies replaces what a test wrote to
-    /// the registry directly.
+    /// the state directly.
     control: Arc<FakeControl>,
     clock: Arc<TestClock>,
     ids: Arc<Ids>,
@@ -112,12 +112,12 @@ impl Harness {
         // Targets may fail often in these tests without opening a breaker.
         let patient = Config { failure_threshold: 1_000, min_calls: 10_000, ..Config::default() };
         let control = control_group(NODE, &Arc::new(HubClock::paused()));
-        let registry = control.state.clone();
-        registry.send_replace(State { breaker_defaults: patient, ..State::default() });
+        let control_state = control.state.clone();
+        control_state.send_replace(State { breaker_defaults: patient, ..State::default() });
         let queue = FakeQueue::new(clock.clone());
         let metrics = prometheus::Registry::new();
-        let breakers = breaker::tests::handle(registry.subscribe(), clock.clone());
-        let handle = options.handle(registry.subscribe(), clock.clone(), breakers.clone());
+        let breakers = breaker::tests::handle(control_state.subscribe(), clock.clone());
+        let handle = options.handle(control_state.subscribe(), clock.clone(), breakers.clone());
         let stats = Recorder::new(clock.clone());
         let ports = Ports {
             stats: stats.clone(),
@@ -134,17 +134,29 @@ impl Harness {
         let tokens = ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
         let mut dispatcher = JoinSet::new();
         dispatcher.spawn(service.run(tokens.clone()));
-        Self { queue, handle, breakers, registry, control, clock, ids, metrics, stats, tokens, dispatcher }
+        Self {
+            queue,
+            handle,
+            breakers,
+            control_state,
+            control,
+            clock,
+            ids,
+            metrics,
+            stats,
+            tokens,
+            dispatcher,
+        }
     }
 
     fn register(&self, service: Service) {
-        self.registry.send_modify(|state| {
+        self.control_state.send_modify(|state| {
             state.services.insert(service.name.clone(), Arc::new(service));
         });
     }
 
     fn change(&self, name: &str, change: impl FnOnce(&mut Service)) {
-        self.registry.send_modify(|state| {
+        self.control_state.send_modify(|state| {
             let mut service = Service::clone(&state.services[&name.parse::<ServiceName>().unwrap()]);
             change(&mut service);
             state.services.insert(service.name.clone(), Arc::new(service));

@@ -56,8 +56,8 @@ pub(super) struct FakeQueue {
     pub(super) panics: AtomicBool,
     /// This many of the next claims fail.
     pub(super) refuse_claims: AtomicU32,
-    /// Like a real store, it first ends claims whose leases have expired when it is asked for others.
-    pub(super) ends_leases: AtomicBool,
+    /// Like a real store, it first ends claims that have expired when it is asked for others.
+    pub(super) ends_claims: AtomicBool,
     /// Like a broker, it waits for results.
     pub(super) prefetches: AtomicBool,
     /// How often retries were made due.
@@ -78,7 +78,7 @@ impl FakeQueue {
             lose_settle_responses: AtomicU32::new(0),
             panics: AtomicBool::new(false),
             refuse_claims: AtomicU32::new(0),
-            ends_leases: AtomicBool::new(false),
+            ends_claims: AtomicBool::new(false),
             prefetches: AtomicBool::new(false),
             turns: watch::Sender::new(0),
         })
@@ -101,7 +101,7 @@ impl FakeQueue {
             message,
         };
         let signal = match slots.try_reserve(&row.message.target, row.message.bytes()) {
-            Some(lease) => QueueSignal::Claimed(vec![claim(&mut row, now.plus(lease))]),
+            Some(claim_duration) => QueueSignal::Claimed(vec![claim(&mut row, now.plus(claim_duration))]),
             None => QueueSignal::Due(row.message.target.clone()),
         };
         self.state.lock().rows.insert(row.message.id, row);
@@ -176,7 +176,7 @@ impl FakeQueue {
         self.signal(QueueSignal::Claimed(vec![claimed]));
     }
 
-    /// Lets the lease of a claim expire.
+    /// Lets a claim expire.
     pub(super) fn lose_claim(&self, id: MessageId) {
         self.state.lock().rows.get_mut(&id).unwrap().claim = None;
     }
@@ -264,7 +264,7 @@ impl DeliveryQueue for FakeQueue {
             return Err(StoreError::Overloaded);
         }
         let now = self.clock.now();
-        if self.ends_leases.load(Ordering::SeqCst) {
+        if self.ends_claims.load(Ordering::SeqCst) {
             let has_ended = |row: &&mut Row| row.claim.as_ref().is_some_and(|claim| claim.lease_end <= now);
             for row in state.rows.values_mut().filter(has_ended) {
                 (row.claim, row.status) = (None, Status::Pending);
@@ -281,7 +281,7 @@ impl DeliveryQueue for FakeQueue {
                 }
                 want.max_bytes = want.max_bytes.saturating_sub(row.message.bytes());
                 total_bytes = total_bytes.saturating_sub(row.message.bytes());
-                claimed.push(claim(row, now.plus(want.lease)));
+                claimed.push(claim(row, now.plus(want.claim_duration)));
             }
         }
         Ok(claimed)
@@ -291,7 +291,7 @@ impl DeliveryQueue for FakeQueue {
         &self,
         target: &ServiceName,
         paused_tenant: Option<TenantKey>,
-        lease: Duration,
+        claim_duration: Duration,
         _deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
         assert_eq!(paused_tenant, None, "this queue does not schedule tenants");
@@ -301,7 +301,7 @@ impl DeliveryQueue for FakeQueue {
         let is_untried = |row: &&mut Row| {
             is_open(row) && row.message.target == *target && row.due <= now && last_error(row).is_none()
         };
-        Ok(state.rows.values_mut().rfind(is_untried).map(|row| claim(row, now.plus(lease))))
+        Ok(state.rows.values_mut().rfind(is_untried).map(|row| claim(row, now.plus(claim_duration))))
     }
 
     async fn settle(

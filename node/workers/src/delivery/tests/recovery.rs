@@ -42,7 +42,7 @@ impl RunningRescheduler {
         let leading = Leadership { term: 1, leader: Some(NODE), ready: true };
         let (leadership, seen) = watch::channel(LeaderView { leadership: leading, leaderless_since: None });
         let rescheduler = RetryRescheduler::new(rescheduler::Ports {
-            state: harness.registry.subscribe(),
+            state: harness.control_state.subscribe(),
             leadership: seen,
             store: Arc::new(store),
             clock: harness.clock.clone(),
@@ -146,7 +146,7 @@ async fn a_reset_brings_the_message_of_the_failed_probe_forward() {
         Record { epoch: 4, phase: Phase::HalfOpen { opened_at: now, probe }, ..Record::default() };
     let set = |record: &Record| {
         harness
-            .registry
+            .control_state
             .send_modify(|state| drop(state.breakers.insert(name.clone(), Arc::new(record.clone()))));
     };
     set(&record);

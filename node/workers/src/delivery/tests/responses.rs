@@ -344,7 +344,7 @@ async fn the_message_of_a_saga_that_a_restore_has_stopped_is_not_sent() {
     let harness = Harness::start(Options::default()).await;
     harness.register(service("courier", &[&target.url]));
     let id = SagaId(uuid::Uuid::nil());
-    harness.registry.send_modify(|state| state.restored_sagas = imbl::OrdMap::unit(id, Timestamp::MAX));
+    harness.control_state.send_modify(|state| state.restored_sagas = imbl::OrdMap::unit(id, Timestamp::MAX));
 
     let origin = SagaOrigin { id, step: "ship".parse().unwrap(), phase: SagaPhase::Action };
     let saga = Some(SagaExtras::new(origin, "{}"));

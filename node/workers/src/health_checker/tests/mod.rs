@@ -29,8 +29,8 @@ use super::schedule::Suspect;
 use super::*;
 use crate::clock::HubClock;
 use crate::delivery::tests::service;
+use crate::heartbeats;
 use crate::ids::Ids;
-use crate::leases;
 use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::testing::fake_network::Listener;
 
@@ -239,22 +239,22 @@ impl Harness {
         *control.read_fault.lock() = Some(ReadError::NoLeader);
         let others = Arc::new(FakeNeighbours::default());
         let metrics = prometheus::Registry::new();
-        let leases = leases::Ports {
+        let heartbeats = heartbeats::Ports {
             node: ME,
-            registry: control.state.subscribe(),
+            control_state: control.state.subscribe(),
             control: control.clone(),
             neighbours: others.clone(),
             clock: Arc::new(HubClock::paused()),
             ids: Arc::new(Ids::new()),
             metrics: metrics.clone(),
         };
-        let (_keeper, leases) = leases.build().unwrap();
+        let (_keeper, heartbeats) = heartbeats.build().unwrap();
         let ports = Ports {
-            registry: control.state.subscribe(),
+            control_state: control.state.subscribe(),
             control: control.clone(),
             cluster: Arc::new(Cluster(nodes)),
             neighbours: others.clone(),
-            leases,
+            heartbeats,
             outbound: crate::testing::fake_network::client(),
             clock: Arc::new(HubClock::paused()),
             ids: Arc::new(NoJitter(Ids::new())),

@@ -45,12 +45,12 @@ fn dead(count: u32) -> BTreeMap<MessageId, DeadLetter> {
 
 /// How many of 20 dead letters are left after a round, and how many it has counted as dropped.
 async fn round(retention: Option<Duration>) -> (usize, u64) {
-    let (store, registry, ports) = ports(dead(20));
-    registry.send_replace(raised_cluster());
+    let (store, control_state, ports) = ports(dead(20));
+    control_state.send_replace(raised_cluster());
     let mut dead_letters = DeadLetterRetention::new(retention.into(), &ports.metrics).unwrap();
     assert_eq!(dead_letters.tick(&ports, 3).await, ROUND_INTERVAL);
     assert_eq!(store.dead.lock().len(), 20, "the upgrade is not finished");
-    registry.send_replace(new_cluster());
+    control_state.send_replace(new_cluster());
     while dead_letters.tick(&ports, 3).await == BATCH_DELAY {}
     assert!(dead_letters.unlogged.is_empty(), "all of it is logged");
     let left = store.dead.lock();
@@ -68,9 +68,9 @@ async fn only_those_past_their_retention_go() {
 
 #[tokio::test(start_paused = true)]
 async fn an_upgraded_cluster_says_when_it_begins() {
-    let (store, registry, ports) = ports(dead(5));
+    let (store, control_state, ports) = ports(dead(5));
     let now = HubClock::paused().now();
-    registry.send_replace(State { upgraded_at: Some(now), ..new_cluster() });
+    control_state.send_replace(State { upgraded_at: Some(now), ..new_cluster() });
     let mut dead_letters = DeadLetterRetention::new(Some(HOUR).into(), &ports.metrics).unwrap();
     dead_letters.tick(&ports, 3).await;
     assert_eq!(dead_letters.announced, Some(now.plus(UPGRADE_GRACE_PERIOD)));

@@ -65,12 +65,12 @@ impl Harness {
             control.register(name, &bank.url, HealthCheck::default());
         }
         let store = Arc::new(Store::default());
-        let registry = control.state.subscribe();
-        let breakers = breaker::tests::handle(registry.clone(), Arc::clone(&clock) as _);
+        let control_state = control.state.subscribe();
+        let breakers = breaker::tests::handle(control_state.clone(), Arc::clone(&clock) as _);
         let copy = FakeCopy::new();
         let ports = Ports {
             node: ME,
-            registry: registry.clone(),
+            control_state: control_state.clone(),
             control: Arc::clone(&control) as _,
             store: Arc::clone(&store) as _,
             outbound: fake_network::client(),
@@ -85,7 +85,7 @@ impl Harness {
         let coordinator = ports.build().unwrap();
         let ports = Arc::clone(&coordinator.ports);
         let caller = Arc::clone(&coordinator.caller);
-        let notifier = LocalNotifier::new(registry);
+        let notifier = LocalNotifier::new(control_state);
         let mut tasks = JoinSet::new();
         let tokens = ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
         tasks.spawn(coordinator.run(tokens.clone()));

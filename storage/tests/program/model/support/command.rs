@@ -188,9 +188,10 @@ impl CommandGenerator {
             Op::Replay(number, _) => Command::Replay(id(*number)),
             Op::Discard(number, _) => Command::Discard(id(*number)),
             Op::Claim(free_slots, node) | Op::ClaimNext(free_slots, node) => {
-                let lease = Duration::from_secs(8);
-                let want =
-                    |(number, count): &(u8, u8)| FreeSlots::new(target(*number), u32::from(*count), lease);
+                let claim_duration = Duration::from_secs(8);
+                let want = |(number, count): &(u8, u8)| {
+                    FreeSlots::new(target(*number), u32::from(*count), claim_duration)
+                };
                 let free_slots = free_slots.iter().map(want).collect();
                 let aging_interval = Duration::from_secs((*node % 2).into());
                 let claim = ClaimDue::new(NodeId((*node).into()), 1, free_slots, aging_interval);
@@ -226,12 +227,12 @@ impl CommandGenerator {
             }
             Op::Ack(all) => Command::Ack(all.iter().map(|number| Ack::new(id(*number))).collect()),
             Op::ClaimOne(number) => {
-                let lease = Duration::from_secs(8);
+                let claim_duration = Duration::from_secs(8);
                 Command::ClaimOne(ClaimOne {
                     owner: NodeId(1),
                     term: 1,
                     message: id(*number),
-                    lease,
+                    claim_duration,
                     tenant_limit: None,
                 })
             }

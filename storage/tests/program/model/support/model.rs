@@ -122,7 +122,7 @@ impl Row {
         self.attempts.values().any(|(_, _, outcome)| !["not_sent", "hub_fault"].contains(outcome))
     }
 
-    fn expire_lease(&mut self) {
+    fn expire_claim(&mut self) {
         let Some((node, _)) = self.claim.take() else { return };
         self.retries += u32::from(node == 0);
         self.word = if self.retries > 0 { "retrying" } else { "pending" };
@@ -372,7 +372,7 @@ impl Model {
             return CancelOutcome::Cancelled { may_have_arrived: row.may_have_arrived() };
         }
         if row.claim.is_some_and(|(_, lease)| lease <= now) {
-            row.expire_lease();
+            row.expire_claim();
         }
         if !row.is_waiting() {
             return CancelOutcome::Conflict(status(row.word));
@@ -415,7 +415,7 @@ impl Model {
 
     fn claim(&mut self, now: i64, claim: &ClaimDue, bytes: i64) -> Vec<GrantedClaim> {
         for row in self.rows.values_mut().filter(|row| row.claim.is_some_and(|(_, lease)| lease <= now)) {
-            row.expire_lease();
+            row.expire_claim();
         }
         self.claim_due(now, claim, bytes)
     }
@@ -550,7 +550,7 @@ impl Model {
         let mut lapsed: Vec<_> =
             self.rows.values_mut().filter(|row| row.claim.is_some_and(|(_, lease)| lease <= now)).collect();
         lapsed.sort_by_key(|row| (row.claim.map(|(_, lease)| lease), row.new.id));
-        let lapses = lapsed.into_iter().take(limit).map(Row::expire_lease).count();
+        let lapses = lapsed.into_iter().take(limit).map(Row::expire_claim).count();
         let mut ended: Vec<_> =
             self.rows.values_mut().filter(|row| row.is_waiting() && row.ends_at() <= now).collect();
         ended.sort_by_key(|row| (row.ends_at(), row.new.id));

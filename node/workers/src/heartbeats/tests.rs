@@ -14,7 +14,7 @@ use hub_storage::suite::Fault;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::table::{InstanceKey, LeaseTable};
+use super::table::{HeartbeatTable, InstanceKey};
 use super::*;
 use crate::clock::HubClock;
 use crate::delivery::tests::service;
@@ -51,7 +51,7 @@ fn key(state: &State, instance: &str) -> InstanceKey {
     (state.services.keys().next().unwrap().clone(), instance.parse().unwrap())
 }
 
-fn renew(table: &mut LeaseTable, state: &State, key: &InstanceKey, now: Instant) -> bool {
+fn renew(table: &mut HeartbeatTable, state: &State, key: &InstanceKey, now: Instant) -> bool {
     let service = &state.services[&key.0];
     table.renew(key.clone(), service, &service.instances[&key.1], now, start())
 }
@@ -77,7 +77,7 @@ fn an_instance_without_heartbeats_is_critical_until_its_next_one() {
     let quiet = key(&state, "i0");
     let loud = key(&state, "i1");
     let begin = some_moment();
-    let mut table = LeaseTable::new(begin);
+    let mut table = HeartbeatTable::new(begin);
     table.sync(&state, begin);
     assert!(!renew(&mut table, &state, &loud, begin + secs(29)), "it passes already");
     assert!(table.changes(begin + secs(29), 10).is_empty());
@@ -94,12 +94,12 @@ fn an_instance_without_heartbeats_is_critical_until_its_next_one() {
 }
 
 #[test]
-fn a_new_leader_restarts_all_leases_and_marks_no_instance_healthy() {
+fn a_new_leader_restarts_all_timers_and_marks_no_instance_healthy() {
     let mut state = state_with(service_with("combat", 2, ttl(10, None)));
     let critical = key(&state, "i0");
     set(&mut state, &critical, Health::Critical, start());
     let begin = some_moment();
-    let mut table = LeaseTable::new(begin);
+    let mut table = HeartbeatTable::new(begin);
     table.sync(&state, begin);
     assert!(table.changes(begin + secs(29), 10).is_empty());
     assert_eq!(table.changes(begin + secs(30), 10).len(), 1, "only the one that was passing");
@@ -120,10 +120,10 @@ fn a_critical_instance_is_removed_unless_it_sends_a_heartbeat_or_the_leader_is_n
     }
     let held = Arc::make_mut(state.services.get_mut(&operated.0).unwrap());
     held.instances.get_mut(&operated.1).unwrap().maintenance = true;
-    let mut table = LeaseTable::new(begin);
+    let mut table = HeartbeatTable::new(begin);
     table.sync(&state, begin);
     let late = start().plus(secs(60));
-    assert!(LeaseTable::may_remove(&state));
+    assert!(HeartbeatTable::may_remove(&state));
     assert!(table.expired(&state, begin + secs(29), late, 10).is_empty(), "too new to know");
     renew(&mut table, &state, &back, begin + secs(29));
     assert!(table.expired(&state, begin + secs(30), start().plus(secs(59)), 10).is_empty());
@@ -136,7 +136,9 @@ fn a_critical_instance_is_removed_unless_it_sends_a_heartbeat_or_the_leader_is_n
         set(&mut state, &one, Health::Critical, start());
     }
     table.sync(&state, begin + secs(30));
-    assert!(table.expired(&state, begin + secs(30), late, 10).is_empty() && !LeaseTable::may_remove(&state));
+    assert!(
+        table.expired(&state, begin + secs(30), late, 10).is_empty() && !HeartbeatTable::may_remove(&state)
+    );
     // A day later, one is well: the others are left over from past releases.
     let days_later = start().plus(Service::DEREGISTER_GRACE);
     assert!(table.expired(&state, begin + secs(60), days_later, 10).is_empty());
@@ -169,7 +171,7 @@ fn report(state: &mut State, health: Health, second: u64) {
 }
 
 /// How many instances the table removes, so many seconds after [`start`].
-fn removals(table: &LeaseTable, state: &State, second: u64) -> usize {
+fn removals(table: &HeartbeatTable, state: &State, second: u64) -> usize {
     table.expired(state, some_moment() + secs(3_600), start().plus(secs(second)), 10).len()
 }
 
@@ -178,7 +180,7 @@ fn the_time_until_removal_counts_from_the_end_of_an_outage() {
     // Checks that are further apart than `deregister_after_s` still get their turn.
     for (interval_s, wait) in [(1, 10), (20, 60)] {
         let mut state = in_outage(interval_s, 10);
-        let mut table = LeaseTable::new(some_moment());
+        let mut table = HeartbeatTable::new(some_moment());
         table.sync(&state, some_moment());
         report(&mut state, Health::Passing, 25);
         assert_eq!(removals(&table, &state, 25), 0, "before the book has followed the change");
@@ -195,14 +197,14 @@ fn the_time_until_removal_counts_from_the_end_of_an_outage() {
 fn a_new_leader_counts_from_the_last_recovery() {
     let mut state = in_outage(1, 10);
     report(&mut state, Health::Passing, 25);
-    let mut table = LeaseTable::new(some_moment());
+    let mut table = HeartbeatTable::new(some_moment());
     table.sync(&state, some_moment());
     assert_eq!(removals(&table, &state, 34), 0);
     assert_eq!(removals(&table, &state, 35), 1);
 }
 
 #[test]
-fn only_changes_of_services_or_the_restore_hold_affect_leases() {
+fn only_changes_of_services_or_the_restore_hold_affect_timers() {
     let before = state_with(service_with("combat", 2, ttl(10, None)));
     let mut now = before.clone();
     (now.revision, now.clock) = (before.revision + 1, start());
@@ -220,7 +222,7 @@ fn only_changes_of_services_or_the_restore_hold_affect_leases() {
 fn an_idle_cluster_writes_nothing() {
     let state = state_with(service_with("combat", 10_000, ttl(10, Some(60))));
     let begin = some_moment();
-    let mut table = LeaseTable::new(begin);
+    let mut table = HeartbeatTable::new(begin);
     table.sync(&state, begin);
     let keys: Vec<InstanceKey> = state
         .services
@@ -286,29 +288,29 @@ struct Harness {
 impl Harness {
     /// One instance with this check; this node leads.
     fn start(check: HealthCheck) -> Self {
-        let (mut harness, manager) = Self::prepare(check);
+        let (mut harness, monitor) = Self::prepare(check);
         let tokens = ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
-        harness.tasks.spawn(manager.run(tokens));
+        harness.tasks.spawn(monitor.run(tokens));
         harness
     }
 
     /// The same, with a manager that does not run.
-    fn prepare(check: HealthCheck) -> (Self, LeaseManager) {
+    fn prepare(check: HealthCheck) -> (Self, HeartbeatMonitor) {
         let clock = Arc::new(HubClock::paused());
         let control = control_group(ME, &clock);
         control.register("combat", "http://10.0.0.1", check);
         let neighbour = Arc::new(Neighbour::default());
         let ports = Ports {
             node: ME,
-            registry: control.state.subscribe(),
+            control_state: control.state.subscribe(),
             control: control.clone(),
             neighbours: neighbour.clone(),
             clock: clock.clone(),
             ids: Arc::new(Ids::new()),
             metrics: prometheus::Registry::new(),
         };
-        let (manager, handle) = ports.build().unwrap();
-        (Self { control, neighbour, handle, clock, tasks: JoinSet::new() }, manager)
+        let (monitor, handle) = ports.build().unwrap();
+        (Self { control, neighbour, handle, clock, tasks: JoinSet::new() }, monitor)
     }
 
     async fn heartbeat(&self, instance: &str) -> Result<(), HeartbeatError> {
@@ -328,7 +330,7 @@ impl Harness {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_expired_lease_makes_an_instance_critical_until_a_heartbeat_arrives() {
+async fn an_expired_timer_makes_an_instance_critical_until_a_heartbeat_arrives() {
     let harness = Harness::start(ttl(1, None));
     harness.control.plan([Fault::Refused(ProposeError::NoLeader)]);
     harness.until(|state| Harness::instance_is(state, Health::Critical)).await;
@@ -350,16 +352,16 @@ async fn an_expired_lease_makes_an_instance_critical_until_a_heartbeat_arrives()
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_slept_through_an_election_changes_nothing() {
-    let (harness, manager) = Harness::prepare(ttl(10, None));
+    let (harness, monitor) = Harness::prepare(ttl(10, None));
     let begin = harness.clock.instant();
-    let mut table = LeaseTable::new(begin);
+    let mut table = HeartbeatTable::new(begin);
     table.sync(&harness.control.state.borrow(), begin);
     *harness.handle.shared().table.lock() = Some(table);
-    // It wakes up when all leases have long ended, and does not know yet that another node leads.
+    // It wakes up when all timers have long ended, and does not know yet that another node leads.
     harness.control.leadership.send_replace(Leadership { term: 2, leader: Some(OTHER), ready: false });
-    manager.report(1, begin + secs(60)).await;
+    monitor.report(1, begin + secs(60)).await;
     assert!(Harness::instance_is(&harness.control.state.borrow(), Health::Passing));
-    manager.report(2, begin + secs(60)).await;
+    monitor.report(2, begin + secs(60)).await;
     assert!(Harness::instance_is(&harness.control.state.borrow(), Health::Critical));
 }
 

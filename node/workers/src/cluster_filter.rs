@@ -5,27 +5,27 @@ use async_trait::async_trait;
 use hub_core::control::State;
 use tokio::sync::watch;
 
-use super::Registry;
+use super::StateReceiver;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// Forwards the control state, and wakes its receivers only for changes of the cluster.
-pub struct StateRelay {
-    from: Registry,
+pub struct ClusterFilter {
+    from: StateReceiver,
     to: watch::Sender<State>,
 }
 
-impl StateRelay {
-    /// Creates the relay and its receiver, which wakes only when the members, the formats or the restore hold
-    /// change.
+impl ClusterFilter {
+    /// Creates the filter and its receiver, which wakes only when the members, the formats or the restore
+    /// hold change.
     #[must_use]
-    pub fn new(mut from: Registry) -> (Self, Registry) {
+    pub fn new(mut from: StateReceiver) -> (Self, StateReceiver) {
         let (to, receiver) = watch::channel(from.borrow_and_update().clone());
         (Self { from, to }, receiver)
     }
 }
 
 #[async_trait]
-impl Worker for StateRelay {
+impl Worker for ClusterFilter {
     async fn run(mut self, _: ShutdownTokens) {
         while self.from.changed().await.is_ok() {
             let now = self.from.borrow_and_update().clone();
@@ -55,9 +55,9 @@ mod tests {
     #[test]
     fn only_changes_of_the_cluster_wake_the_receiver() {
         let state = watch::Sender::new(State::default());
-        let (relay, mut receiver) = StateRelay::new(state.subscribe());
+        let (filter, mut receiver) = ClusterFilter::new(state.subscribe());
         let mut running =
-            relay.run(ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() });
+            filter.run(ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() });
         let mut wakes = |change: fn(&mut State)| {
             state.send_modify(change);
             assert!((&mut running).now_or_never().is_none());

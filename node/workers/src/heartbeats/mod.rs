@@ -2,11 +2,11 @@
 //! memory; only changes of health go through the log, and so do the removals of instances that are critical
 //! for too long.
 //!
-//! `table` records heartbeats and derives the changes, `outages` knows when services came back, `manager` is
+//! `table` records heartbeats and derives the changes, `outages` knows when services came back, `monitor` is
 //! the loop on the leader, and the [`Handle`] accepts heartbeats on any node.
 
 mod handle;
-mod manager;
+mod monitor;
 mod outages;
 mod table;
 
@@ -14,4 +14,4 @@ mod table;
 mod tests;
 
 pub use handle::Handle;
-pub use manager::{LeaseManager, Ports};
+pub use monitor::{HeartbeatMonitor, Ports};

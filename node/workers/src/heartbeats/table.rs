@@ -16,7 +16,7 @@ pub(super) type InstanceKey = (ServiceName, InstanceId);
 
 /// The record of an instance that sends heartbeats.
 #[derive(Debug)]
-struct Lease {
+struct Timer {
     url: Arc<str>,
     /// If silent for this long, it is critical.
     ttl: Duration,
@@ -28,7 +28,7 @@ struct Lease {
     health: Health,
 }
 
-impl Lease {
+impl Timer {
     fn new(instance: &Instance, ttl: Duration, now: Instant) -> Self {
         Self {
             url: Arc::clone(&instance.url),
@@ -54,55 +54,55 @@ impl Lease {
     }
 }
 
-/// The leases of one leader. At its start, all instances count as just heard from.
+/// The timers of one leader. At its start, all instances count as just heard from.
 #[derive(Debug)]
-pub(super) struct LeaseTable {
+pub(super) struct HeartbeatTable {
     created_at: Instant,
-    leases: HashMap<InstanceKey, Lease>,
+    timers: HashMap<InstanceKey, Timer>,
     outages: Outages,
 }
 
-impl LeaseTable {
+impl HeartbeatTable {
     /// For a new leader.
     pub(super) fn new(now: Instant) -> Self {
-        Self { created_at: now, leases: HashMap::new(), outages: Outages::default() }
+        Self { created_at: now, timers: HashMap::new(), outages: Outages::default() }
     }
 
     /// How many instances send heartbeats.
     pub(super) fn len(&self) -> usize {
-        self.leases.len()
+        self.timers.len()
     }
 
     /// Follows the registry.
     pub(super) fn sync(&mut self, state: &State, now: Instant) {
-        let mut leases = HashMap::with_capacity(self.leases.len());
+        let mut timers = HashMap::with_capacity(self.timers.len());
         for service in state.services.values().filter(|service| service.health_check.kind == CheckKind::Ttl) {
             for instance in service.instances.values() {
                 let key = (service.name.clone(), instance.id.clone());
-                let lease = self.take_lease(&key, service, instance, now);
-                leases.insert(key, lease);
+                let timer = self.take_timer(&key, service, instance, now);
+                timers.insert(key, timer);
             }
         }
-        self.leases = leases;
+        self.timers = timers;
         self.outages.sync(state);
     }
 
-    fn take_lease(
+    fn take_timer(
         &mut self,
         key: &InstanceKey,
         service: &Service,
         instance: &Instance,
         now: Instant,
-    ) -> Lease {
-        let ttl = service.health_check.lease();
-        let Some(mut lease) = self.leases.remove(key).filter(|lease| lease.url == instance.url) else {
-            return Lease::new(instance, ttl, now);
+    ) -> Timer {
+        let ttl = service.health_check.ttl();
+        let Some(mut timer) = self.timers.remove(key).filter(|timer| timer.url == instance.url) else {
+            return Timer::new(instance, ttl, now);
         };
         // It registered again, which is as good as a heartbeat.
-        if lease.health == Health::Critical && instance.health == Health::Passing {
-            lease.renewed_at = now;
+        if timer.health == Health::Critical && instance.health == Health::Passing {
+            timer.renewed_at = now;
         }
-        Lease { ttl, health: instance.health, ..lease }
+        Timer { ttl, health: instance.health, ..timer }
     }
 
     /// Records a heartbeat. Returns whether the cluster should be told at once.
@@ -114,27 +114,27 @@ impl LeaseTable {
         now: Instant,
         at: Timestamp,
     ) -> bool {
-        let mut lease = self.take_lease(&key, service, instance, now);
-        lease.renewed_at = now;
-        lease.heartbeat = Some(at);
-        let has_changed = lease.health != Health::Passing;
-        self.leases.insert(key, lease);
+        let mut timer = self.take_timer(&key, service, instance, now);
+        timer.renewed_at = now;
+        timer.heartbeat = Some(at);
+        let has_changed = timer.health != Health::Passing;
+        self.timers.insert(key, timer);
         has_changed
     }
 
     /// When the instance last sent this leader a heartbeat.
     pub(super) fn last_heartbeat(&self, key: &InstanceKey) -> Option<Timestamp> {
-        self.leases.get(key)?.heartbeat
+        self.timers.get(key)?.heartbeat
     }
 
     /// The changes of health that should be replicated; at most `max`.
     pub(super) fn changes(&self, now: Instant, max: usize) -> Vec<HealthChange> {
-        let changed = self.leases.iter().filter(|(_, lease)| lease.expected_health(now) != lease.health);
-        let change = |((service, instance), lease): (&InstanceKey, &Lease)| HealthChange {
+        let changed = self.timers.iter().filter(|(_, timer)| timer.expected_health(now) != timer.health);
+        let change = |((service, instance), timer): (&InstanceKey, &Timer)| HealthChange {
             service: service.clone(),
             instance: instance.clone(),
-            url: Arc::clone(&lease.url),
-            health: lease.expected_health(now),
+            url: Arc::clone(&timer.url),
+            health: timer.expected_health(now),
         };
         changed.take(max).map(change).collect()
     }
@@ -153,20 +153,20 @@ impl LeaseTable {
         let critical = |service: &Service, instance: &Instance| {
             let key = (service.name.clone(), instance.id.clone());
             let is_renewed =
-                self.leases.get(&key).is_some_and(|lease| lease.expected_health(now) != Health::Critical);
+                self.timers.get(&key).is_some_and(|timer| timer.expected_health(now) != Health::Critical);
             instance.health == Health::Critical && !instance.maintenance && !is_renewed
         };
         let mut expired = Vec::new();
         for service in state.services.values() {
             let check = &service.health_check;
             let Some(after) = check.deregister_after_s else { continue };
-            if now < self.created_at + check.lease() {
+            if now < self.created_at + check.ttl() {
                 continue;
             }
             let after = Duration::from_secs(after.into());
             let grace = service.deregister_grace();
             let outage_ended = self.outages.ended(service, state.clock);
-            if outage_ended.is_some_and(|ended| clock < ended.plus(after.max(check.lease()))) {
+            if outage_ended.is_some_and(|ended| clock < ended.plus(after.max(check.ttl()))) {
                 continue;
             }
             let overdue = service.instances.values().filter(|instance| {
@@ -184,10 +184,10 @@ impl LeaseTable {
         expired
     }
 
-    /// When the next lease of a non-critical instance ends.
+    /// When the next timer of a non-critical instance ends.
     pub(super) fn next_expiry(&self) -> Option<Instant> {
-        let active = self.leases.values().filter(|lease| lease.health != Health::Critical);
-        active.map(Lease::expires_at).min()
+        let active = self.timers.values().filter(|timer| timer.health != Health::Critical);
+        active.map(Timer::expires_at).min()
     }
 
     /// Whether a critical instance will be removed unless it recovers.

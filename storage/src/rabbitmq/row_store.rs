@@ -1,6 +1,6 @@
 //! The interface that the RabbitMQ client needs from the store that keeps the rows.
 //!
-//! An open row without a claim is in one of two states. With a `publish_after`, a node holds a lease to
+//! An open row without a claim is in one of two states. With a `publish_after`, a node has the right to
 //! publish it; once that time has passed, the broker's copy may be lost. Without one, the row is *parked*: it
 //! is not in the broker, because it is not due or because the broker already holds enough messages for its
 //! target. It is published when it is due and there is room.
@@ -13,10 +13,10 @@ use hub_core::port::{Claimed, StoreError};
 
 use crate::postgres::Outgoing;
 
-/// How long a node that leases a row for publishing keeps the others from doing so.
-pub const PUBLISH_LEASE: Duration = Duration::from_secs(25);
+/// How long a node that reserves a row for publishing keeps the others from doing so.
+pub const PUBLISH_GRACE: Duration = Duration::from_secs(25);
 
-/// Counts of one target's unclaimed rows that nodes have leased for publishing.
+/// Counts of one target's unclaimed rows that nodes have reserved for publishing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingPublishes {
     /// The target.
@@ -33,18 +33,18 @@ pub struct RowClaimRequest {
     /// The message's id.
     pub id: MessageId,
     /// The duration of the claim.
-    pub lease: Duration,
+    pub claim_duration: Duration,
     /// The row is left if the earlier claims for its target have reached this size.
     pub max_bytes: u64,
 }
 
 /// Access to the rows. Each call is one durable step, so its result may be acted on.
 #[async_trait]
-pub trait OutboxStore: Send + Sync + 'static {
-    /// Leases parked rows of `target` that are due, for [`PUBLISH_LEASE`]; highest priority first.
+pub trait RowStore: Send + Sync + 'static {
+    /// Reserves parked rows of `target` that are due, for [`PUBLISH_GRACE`]; highest priority first.
     async fn take_parked(&self, target: &ServiceName, limit: u32) -> Result<Vec<Outgoing>, StoreError>;
 
-    /// Renews the lease on rows of `target` whose `publish_after` has passed; oldest first.
+    /// Renews the reservation of rows of `target` whose `publish_after` has passed; oldest first.
     async fn take_overdue(&self, target: &ServiceName, limit: u32) -> Result<Vec<Outgoing>, StoreError>;
 
     /// The targets that have overdue rows.

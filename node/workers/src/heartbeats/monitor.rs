@@ -1,4 +1,4 @@
-//! The loop on the leader: notices leases that end, and reports changes to the cluster in batches.
+//! The loop on the leader: notices missing heartbeats, and reports changes to the cluster in batches.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,9 +14,9 @@ use prometheus::{
 };
 
 use super::handle::Handle;
-use super::table::LeaseTable;
+use super::table::HeartbeatTable;
 use crate::lifecycle::{ShutdownTokens, Worker};
-use crate::{Registry, services_changed};
+use crate::{StateReceiver, services_changed};
 
 /// The minimum interval between two reports to the cluster; what gathers meanwhile is reported together.
 const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub struct Ports {
     /// This node.
     pub node: NodeId,
     /// The control state.
-    pub registry: Registry,
+    pub control_state: StateReceiver,
     /// Proposes changes, and names the leader.
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// Passes heartbeats on to the leader.
@@ -49,11 +49,11 @@ pub struct Ports {
     pub metrics: prometheus::Registry,
 }
 
-/// Keeps the leases while this node leads.
-pub struct LeaseManager {
+/// Tracks heartbeats while this node leads.
+pub struct HeartbeatMonitor {
     handle: Handle,
     ports: Ports,
-    leases: IntGauge,
+    tracked: IntGauge,
     removed: IntCounter,
 }
 
@@ -62,9 +62,9 @@ impl Ports {
     ///
     /// # Errors
     /// Its metrics are registered already.
-    pub fn build(self) -> Result<(LeaseManager, Handle), prometheus::Error> {
+    pub fn build(self) -> Result<(HeartbeatMonitor, Handle), prometheus::Error> {
         let handle = Handle::new(&self)?;
-        let leases = register_int_gauge_with_registry!(
+        let tracked = register_int_gauge_with_registry!(
             "hub_heartbeat_leases",
             "Instances whose heartbeats this node tracks",
             self.metrics
@@ -74,23 +74,23 @@ impl Ports {
             "Instances that this node deregistered because they were critical for too long",
             self.metrics
         )?;
-        Ok((LeaseManager { handle: handle.clone(), ports: self, leases, removed }, handle))
+        Ok((HeartbeatMonitor { handle: handle.clone(), ports: self, tracked, removed }, handle))
     }
 }
 
-impl LeaseManager {
+impl HeartbeatMonitor {
     async fn run_loop(&self) {
         loop {
             let seen = self.ports.control.leadership();
             if self.leads(seen) {
                 let began = self.ports.clock.instant();
-                *self.handle.shared().table.lock() = Some(LeaseTable::new(began));
+                *self.handle.shared().table.lock() = Some(HeartbeatTable::new(began));
                 tokio::select! {
                     () = self.lead(seen.term) => {}
                     () = self.wait_until_deposed(seen) => {}
                 }
                 *self.handle.shared().table.lock() = None;
-                self.leases.set(0);
+                self.tracked.set(0);
             } else {
                 self.ports.control.leadership_changed(seen).await;
             }
@@ -110,10 +110,10 @@ impl LeaseManager {
     }
 
     async fn lead(&self, term: u64) {
-        let mut registry = self.ports.registry.clone();
+        let mut control_state = self.ports.control_state.clone();
         let mut was_on_hold = false;
         loop {
-            let state = registry.borrow_and_update().clone();
+            let state = control_state.borrow_and_update().clone();
             let now = self.ports.clock.instant();
             let on_hold = state.restore_hold.is_some();
             let next = {
@@ -121,12 +121,12 @@ impl LeaseManager {
                 let Some(table) = table.as_mut() else { return };
                 // Instances may not know this cluster yet: their time begins when it is resumed.
                 if on_hold || was_on_hold {
-                    *table = LeaseTable::new(now);
+                    *table = HeartbeatTable::new(now);
                 }
                 was_on_hold = on_hold;
                 table.sync(&state, now);
-                self.leases.set(i64::try_from(table.len()).unwrap_or(i64::MAX));
-                let removals = LeaseTable::may_remove(&state).then(|| now + REMOVAL_POLL_INTERVAL);
+                self.tracked.set(i64::try_from(table.len()).unwrap_or(i64::MAX));
+                let removals = HeartbeatTable::may_remove(&state).then(|| now + REMOVAL_POLL_INTERVAL);
                 [Some(now + IDLE_POLL_INTERVAL), table.next_expiry(), removals].into_iter().flatten().min()
             };
             if !on_hold && self.report(term, now).await {
@@ -136,7 +136,7 @@ impl LeaseManager {
             let due = next.unwrap_or(now).max(now + Duration::from_millis(1));
             let changed = async {
                 tokio::time::sleep(DEBOUNCE).await;
-                registry.wait_for(|now| services_changed(&state, now)).await.is_ok()
+                control_state.wait_for(|now| services_changed(&state, now)).await.is_ok()
             };
             tokio::select! {
                 () = tokio::time::sleep_until(due.into()) => {}
@@ -152,7 +152,7 @@ impl LeaseManager {
         let (changes, expired) = {
             let table = self.handle.shared().table.lock();
             let Some(table) = table.as_ref() else { return false };
-            let state = self.ports.registry.borrow();
+            let state = self.ports.control_state.borrow();
             let expired = table.expired(&state, now, self.ports.clock.now(), MAX_BATCH_SIZE);
             (table.changes(now, MAX_BATCH_SIZE), expired)
         };
@@ -200,7 +200,7 @@ impl LeaseManager {
 }
 
 #[async_trait]
-impl Worker for LeaseManager {
+impl Worker for HeartbeatMonitor {
     /// Runs until `tokens.soft` is cancelled.
     async fn run(self, tokens: ShutdownTokens) {
         tokens.soft.run_until_cancelled(self.run_loop()).await;

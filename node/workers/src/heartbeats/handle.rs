@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use prometheus::{IntCounterVec, register_int_counter_vec_with_registry};
 use tokio::sync::Notify;
 
-use super::table::LeaseTable;
-use crate::Registry;
+use super::table::HeartbeatTable;
+use crate::StateReceiver;
 
 /// How long one attempt to reach the leader may take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,13 +28,13 @@ pub struct Handle(Arc<Shared>);
 /// The state that the handle and the manager share.
 pub(super) struct Shared {
     node: NodeId,
-    registry: Registry,
+    control_state: StateReceiver,
     control: Arc<dyn Replicator<Command, Reply>>,
     neighbours: Arc<dyn HealthPeers>,
     clock: Arc<dyn Clock>,
     heartbeats: IntCounterVec,
     /// Only on the leader.
-    pub(super) table: Mutex<Option<LeaseTable>>,
+    pub(super) table: Mutex<Option<HeartbeatTable>>,
     /// Notified when a heartbeat changed something that the cluster should know.
     pub(super) changed: Notify,
 }
@@ -53,7 +53,7 @@ impl Handle {
         )?;
         Ok(Self(Arc::new(Shared {
             node: ports.node,
-            registry: ports.registry.clone(),
+            control_state: ports.control_state.clone(),
             control: Arc::clone(&ports.control),
             neighbours: Arc::clone(&ports.neighbours),
             clock: Arc::clone(&ports.clock),
@@ -74,7 +74,7 @@ impl Handle {
     pub fn accept(&self, service: &ServiceName, instance: &InstanceId) -> Result<(), HeartbeatError> {
         let mut table = self.0.table.lock();
         let table = table.as_mut().ok_or(HeartbeatError::NoLeader)?;
-        let found = self.0.registry.borrow().services.get(service).cloned();
+        let found = self.0.control_state.borrow().services.get(service).cloned();
         let found = found.ok_or(HeartbeatError::Unknown)?;
         let registered = found.instances.get(instance).ok_or(HeartbeatError::Unknown)?;
         if found.health_check.kind != CheckKind::Ttl {

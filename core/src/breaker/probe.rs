@@ -1,4 +1,4 @@
-//! The probe: one lease in the whole cluster, and what its holder reports.
+//! The probe: one grant in the whole cluster, and what its holder reports.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use crate::delivery::Evidence;
 use crate::id::{NodeId, ServiceName};
 use crate::time::{LeaderClock, Timestamp};
 
-/// How long after getting the lease its holder may begin a delivery.
+/// How long after getting the grant its holder may begin a delivery.
 const BEGIN_WINDOW: Duration = Duration::from_secs(3);
-/// How long the lease outlasts a delivery that began at the last moment. The clocks of the holder and of a
+/// How long the grant outlasts a delivery that began at the last moment. The clocks of the holder and of a
 /// later leader may differ by this much without two probes overlapping.
 const MAX_CLOCK_SKEW: Duration = LeaderClock::TOLERANCE;
 
 /// How long after the next probe is due the message of a failed probe is held back, so that another message,
-/// if there is one, becomes the next probe. A node that did not use its lease also waits this long before it
+/// if there is one, becomes the next probe. A node that did not use its grant also waits this long before it
 /// asks again, so that others can go first.
 const FAILED_PROBE_DELAY: Duration = Duration::from_secs(1);
 
@@ -38,12 +38,12 @@ pub enum ProbeOutcome {
         /// How long it asked callers to wait, in milliseconds.
         retry_after_ms: Option<u64>,
     },
-    /// No delivery began under the lease in time, and none will. Versions before 0.2 cannot read it.
+    /// No delivery began under the grant in time, and none will. Versions before 0.2 cannot read it.
     Unused,
 }
 
 impl ProbeOutcome {
-    /// The outcome of a call; `None` if the call says nothing about the target: the lease then continues.
+    /// The outcome of a call; `None` if the call says nothing about the target: the grant then continues.
     ///
     /// `after_success`: the previous probe succeeded. An ambiguous failure then counts as the message's.
     /// Otherwise, a service whose backlog holds bad messages and a single good one would never close its
@@ -62,7 +62,7 @@ impl ProbeOutcome {
 }
 
 impl Probe {
-    /// When a delivery under this lease must have ended, by the holder's clock.
+    /// When a delivery under this grant must have ended, by the holder's clock.
     #[must_use]
     pub fn deadline(&self) -> Timestamp {
         self.lease_until.minus(MAX_CLOCK_SKEW)
@@ -103,13 +103,13 @@ impl LocalBreaker {
         next.map(|at| at.plus(FAILED_PROBE_DELAY))
     }
 
-    /// Gives this node's lease back once it is too late to begin a delivery under it;
+    /// Gives this node's grant back once it is too late to begin a delivery under it;
     /// [`Self::unreported_outcome`] says so. Returns when it is or was too late: if that is after `now`, the
-    /// node still has the lease.
+    /// node still has the grant.
     ///
     /// `None` if there is nothing to give back, or if the target may still be busy with a delivery that this
-    /// process no longer follows. That lease runs out by itself.
-    pub fn return_lease(&mut self, record: &Record, me: NodeId, now: Timestamp) -> Option<Timestamp> {
+    /// process no longer follows. That grant runs out by itself.
+    pub fn return_grant(&mut self, record: &Record, me: NodeId, now: Timestamp) -> Option<Timestamp> {
         let Phase::HalfOpen { probe, .. } = &record.phase else { return None };
         let is_own = probe.node == me && self.granted.is_some_and(|epoch| epoch <= record.epoch);
         let has_outcome = self.probe_outcome.is_some_and(|(epoch, _)| epoch == record.epoch);
@@ -124,7 +124,7 @@ impl LocalBreaker {
     }
 }
 
-fn new_lease(cx: &Context<'_>, node: NodeId) -> Probe {
+fn new_grant(cx: &Context<'_>, node: NodeId) -> Probe {
     let begin_before = cx.clock.plus(BEGIN_WINDOW);
     let lease_until = begin_before.plus(cx.delivery_timeout).plus(MAX_CLOCK_SKEW);
     Probe { node, granted_at: cx.clock, begin_before, lease_until }
@@ -137,7 +137,7 @@ impl Record {
     /// [`Refused`] if the node asked at another epoch, if an operator controls the breaker, or if the breaker
     /// is not open, the probe is not due yet or another node has it.
     pub fn request_probe(&mut self, cx: &Context<'_>, node: NodeId, epoch: u64) -> Result<(), Refused> {
-        // Asking after a lease has run out also ends that lease, which changes the epoch: the node need not
+        // Asking after a grant has run out also ends that grant, which changes the epoch: the node need not
         // ask again.
         self.check_epoch(epoch)?;
         let ended = matches!(&self.phase, Phase::HalfOpen { probe, .. } if probe.lease_until <= cx.clock);
@@ -157,7 +157,7 @@ impl Record {
                 Err(Refused::NotDue { retry_at: *retry_at })
             }
             Phase::Open { opened_at, .. } => {
-                let phase = Phase::HalfOpen { opened_at: *opened_at, probe: new_lease(cx, node) };
+                let phase = Phase::HalfOpen { opened_at: *opened_at, probe: new_grant(cx, node) };
                 self.transition_to(cx, phase, TransitionReason::ProbeGranted, Initiator::Node { node });
                 Ok(())
             }
@@ -165,10 +165,10 @@ impl Record {
     }
 
     /// Takes the holder's report. Each epoch takes one report: a success that does not close the breaker yet
-    /// renews the lease at a new epoch. After an unused lease, any node may ask for the next one at once.
+    /// renews the grant at a new epoch. After an unused grant, any node may ask for the next one at once.
     ///
     /// # Errors
-    /// [`Refused`] if the lease has another epoch or another holder.
+    /// [`Refused`] if the grant has another epoch or another holder.
     pub fn complete_probe(
         &mut self,
         cx: &Context<'_>,
@@ -191,7 +191,7 @@ impl Record {
                     self.close(cx, TransitionReason::ProbesSucceeded, Initiator::Node { node });
                 } else {
                     self.epoch = self.epoch.saturating_add(1);
-                    self.phase = Phase::HalfOpen { opened_at, probe: new_lease(cx, node) };
+                    self.phase = Phase::HalfOpen { opened_at, probe: new_grant(cx, node) };
                 }
                 return Ok(());
             }

@@ -1,5 +1,5 @@
--- Removes claims whose leases have expired. Their nodes may have died during an attempt, so it is unknown whether the target
--- got the message. $1 is the floor of the leases.
+-- Removes claims that have expired. Their nodes may have died during an attempt, so it is unknown whether the target
+-- got the message. $1 is the floor of the claims.
 -- Attempts begin in the cluster's time: for $4 and $5, see $3 and $4 in `insert.sql`.
 -- The lease of a consumer (owner 0) counts as a retry, with the error $6.
 WITH moment AS MATERIALIZED (

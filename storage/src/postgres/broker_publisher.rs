@@ -29,7 +29,7 @@ pub struct DeadLetterNotice {
 
 /// The publisher of this node. If there is one, messages are not claimed on insert: each goes through its
 /// queue.
-pub trait Outbox: Send + Sync + 'static {
+pub trait BrokerPublisher: Send + Sync + 'static {
     /// Asks whether this node can publish one more due message of `target`. If so, returns how long the
     /// sweeper leaves the message alone (`publish_after`). `None`: the broker has no room, and the message
     /// follows later.

@@ -12,14 +12,14 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use uuid::Uuid;
 
+use super::broker_publisher::Outgoing;
 use super::claim;
 use super::error::PgError;
 use super::floors::above_floor;
-use super::outbox_port::Outgoing;
 use super::row::{self, millis};
 use super::store::Store;
 use super::unpublished::PARK;
-use crate::rabbitmq::{OutboxStore, PUBLISH_LEASE, PendingPublishes, RowClaimRequest};
+use crate::rabbitmq::{PUBLISH_GRACE, PendingPublishes, RowClaimRequest, RowStore};
 
 pub(super) static TAKE_PARKED: LazyLock<String> = LazyLock::new(|| {
     format!(include_str!("sql/take_parked.sql"), above_floor = above_floor("$5", "$1::text"))
@@ -55,7 +55,7 @@ fn take_query<'a>(
     target: &'a ServiceName,
     limit: u32,
 ) -> Query<'a, Postgres, PgArguments> {
-    sqlx::query(statement).bind(target.as_str()).bind(i64::from(limit)).bind(millis(PUBLISH_LEASE))
+    sqlx::query(statement).bind(target.as_str()).bind(i64::from(limit)).bind(millis(PUBLISH_GRACE))
 }
 
 impl Store {
@@ -77,7 +77,7 @@ impl Store {
 }
 
 #[async_trait]
-impl OutboxStore for Store {
+impl RowStore for Store {
     async fn take_parked(&self, target: &ServiceName, limit: u32) -> Result<Vec<Outgoing>, StoreError> {
         let query = take_query(TAKE_PARKED.as_str(), target, limit).bind(millis(AGING_INTERVAL));
         self.take_for_publishing(query.bind(self.inner().floors.to_json())).await
@@ -147,7 +147,7 @@ impl OutboxStore for Store {
         deadline: Instant,
     ) -> Result<Vec<Claimed>, StoreError> {
         let inner = self.inner();
-        claim::expire_leases(inner, deadline).await.map_err(PgError::into_read_error)?;
+        claim::expire_claims(inner, deadline).await.map_err(PgError::into_read_error)?;
         claim::claim_by_id(inner, inner.ports.node, &requests, total_bytes, deadline).await
     }
 }
