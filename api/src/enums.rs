@@ -1,7 +1,7 @@
 //! The fields and parameters that have a fixed set of values. Each set is a schema of the OpenAPI document,
 //! which a field names in `value_type`. The sets of shared bodies are in `hub_types`.
 
-use hub_core::{port, saga, schedule, transaction};
+use hub_core::transaction;
 pub use hub_types::enums::*;
 use strum::VariantNames;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
@@ -33,12 +33,6 @@ schemas! {
     /// The limit of a backlog.
     BacklogBound = &["count", "bytes", "age", "scheduled"];
 
-    /// The state of a transaction.
-    TransactionStatus = transaction::Status::VARIANTS;
-
-    /// The decision on a transaction.
-    TransactionOutcome = transaction::Outcome::VARIANTS;
-
     /// What is known about the outcome of a request that failed.
     RequestOutcome = &["unknown", "committed", "aborted"];
 
@@ -49,20 +43,11 @@ schemas! {
     /// How a transaction begins.
     TransactionMode = &["one_shot"];
 
-    /// A participant's vote.
-    Vote = &["prepared", "read_only", "no"];
-
-    /// Whether a participant has followed the decision.
-    BranchState = &["open", "done", "stuck", "heuristic", "resolved"];
-
     /// What a participant is asked to do.
     ParticipantPhase = transaction::Call::VARIANTS;
 
     /// What a participant has done.
     ParticipantState = transaction::BranchState::VARIANTS;
-
-    /// The state of a saga.
-    SagaStatus = saga::Status::VARIANTS;
 
     /// The state of a saga that has not ended.
     OpenSagaStatus = &["running", "compensating", "stuck"];
@@ -70,51 +55,20 @@ schemas! {
     /// The state of a saga, or `ended` for both final states.
     SagaStatusFilter = &["running", "compensating", "stuck", "completed", "compensated", "ended"];
 
-    /// Why a saga compensates.
-    SagaCause = saga::Cause::VARIANTS;
-
-    /// Why a saga needs an operator.
-    SagaStuckReason = saga::StuckReason::VARIANTS;
-
-    /// The state of a saga's step.
-    SagaStepStatus =
-        &["pending", "running", "waiting", "done", "rejected", "failed", "compensating", "compensated", "stuck", "skipped"];
-
-    /// How a saga's message has ended. `not_sent`: it never arrived. `failed`: it may have.
-    SagaMessageOutcome = saga::Outcome::VARIANTS;
-
-    /// What happens if a run is due while the last message is open.
-    OverlapPolicy = schedule::Overlap::VARIANTS;
-
-    /// Which of the missed runs is sent.
-    CatchUpPolicy = schedule::CatchUp::VARIANTS;
-
-    /// Why a run was left out.
-    SkipReason = schedule::SkipReason::VARIANTS;
-
-    /// The result of a check.
-    CheckStatus = port::CheckStatus::VARIANTS;
-
-    /// The role of a node.
-    NodeRole = port::Role::VARIANTS;
-
-    /// How a node treats encryption between nodes.
-    Encryption = &["off", "allow", "require"];
-
     /// Whether an answer may lag.
     Consistency = &["linearizable", "stale"];
 }
 
 #[cfg(test)]
 mod tests {
-    use hub_core::{delivery, job, message, registry};
+    use hub_core::{job, message, port, registry, saga, schedule};
 
     use super::*;
 
     #[test]
     fn the_shared_enums_have_the_words_of_the_core() {
         assert_eq!(MessageStatus::WORDS, message::Status::VARIANTS);
-        assert_eq!(DeadReason::WORDS, delivery::DeadReason::VARIANTS);
+        assert_eq!(DeadReason::WORDS, message::DeadReason::VARIANTS);
         assert_eq!(Group::WORDS, port::Group::VARIANTS);
         assert_eq!(KeyOrdering::WORDS, registry::KeyOrdering::VARIANTS);
         assert_eq!(BodyFormat::WORDS, registry::BodyFormat::VARIANTS);
@@ -124,6 +78,15 @@ mod tests {
         assert_eq!(RestReason::WORDS, hub_core::outlier::CooldownCause::VARIANTS);
         assert_eq!(JobAction::WORDS, job::Action::VARIANTS);
         assert_eq!(JobStatus::WORDS, job::Status::VARIANTS);
-        assert_eq!(AttemptOutcome::WORDS, delivery::AttemptOutcome::VARIANTS);
+        assert_eq!(SagaCause::WORDS, hub_core::saga::Cause::VARIANTS);
+        assert_eq!(TransactionStatus::WORDS, transaction::Status::VARIANTS);
+        assert_eq!(TransactionOutcome::WORDS, transaction::Outcome::VARIANTS);
+        assert_eq!(SagaStatus::WORDS, saga::Status::VARIANTS);
+        assert_eq!(SagaStuckReason::WORDS, saga::StuckReason::VARIANTS);
+        assert_eq!(SagaMessageOutcome::WORDS, saga::Outcome::VARIANTS);
+        assert_eq!(OverlapPolicy::WORDS, schedule::Overlap::VARIANTS);
+        assert_eq!(CatchUpPolicy::WORDS, schedule::CatchUp::VARIANTS);
+        assert_eq!(SkipReason::WORDS, schedule::SkipReason::VARIANTS);
+        assert_eq!(AttemptOutcome::WORDS, message::AttemptOutcome::VARIANTS);
     }
 }

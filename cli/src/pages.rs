@@ -12,10 +12,11 @@ use serde_json::value::RawValue;
 use crate::output::{Column, ColumnOf, note};
 use crate::{Exit, Failure, Output};
 
+/// What the pages of all lists have in common.
 #[derive(Deserialize, Serialize)]
-struct ListPage<T> {
-    items: Vec<T>,
-    next_cursor: Option<String>,
+pub(crate) struct ListPage<T> {
+    pub(crate) items: Vec<T>,
+    pub(crate) next_cursor: Option<String>,
     /// How far back a search has got, if it ran out of time.
     #[serde(skip_serializing_if = "Option::is_none")]
     searched_to: Option<String>,
@@ -103,7 +104,8 @@ async fn search(
     Ok(found.items.len())
 }
 
-async fn read_page(
+/// One page, whose items keep the hub's text for the JSON formats.
+pub(crate) async fn read_page(
     client: &Client,
     path: &str,
     limit: usize,

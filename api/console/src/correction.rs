@@ -2,10 +2,8 @@
 //! discards the original in the same write, so it refuses a second correction.
 
 use hub_types::command;
-use hub_types::message::MessageView;
-use hub_types::message_input::MessageInput;
+use hub_types::message::{MessageInput, MessageView, ResendError, ResendKind};
 use hub_types::raw_json::compact;
-use hub_types::resend::{ResendError, ResendKind};
 use serde::Serialize;
 
 /// Stands for the text of the form's field. The page's script fills it in.

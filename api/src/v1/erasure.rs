@@ -9,15 +9,10 @@ use hub_core::access::Scope;
 use hub_core::control;
 use hub_core::erasure::{Eraser, ErasureReport};
 use hub_core::error::code;
-use hub_core::id::{MessageId, SagaId};
 use hub_core::job::Exclusion;
-use hub_core::message::Status;
 use hub_core::port::{Consistency, StoreError};
 use hub_core::saga::Refused;
-use hub_core::time::Timestamp;
-use serde::Serialize;
-use serde_with::skip_serializing_none;
-use utoipa::ToSchema;
+use hub_types::erasure::{ErasureView, SkippedMessageView};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -34,43 +29,14 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new().routes(routes!(erase_message)).routes(routes!(erase_saga))
 }
 
-/// What an erasure has done.
-#[skip_serializing_none]
-#[derive(Debug, Serialize, ToSchema)]
-struct ErasureView {
-    /// The messages whose content is gone, since this call or earlier.
-    #[schema(value_type = Vec<String>)]
-    erased: Vec<MessageId>,
-    /// The saga whose contents and replies are gone.
-    #[schema(value_type = Option<String>, format = "uuid")]
-    saga_id: Option<SagaId>,
-    /// The messages that keep their content. Repeat the call once they have ended.
-    skipped: Vec<SkippedMessageView>,
-    /// Set if the search for resends has stopped at this time. Later ones keep their content: erase them with
-    /// a job.
-    resends_searched_to: Option<Timestamp>,
-}
-
-/// A message that is open or a dead letter, or a resend that has led to one.
-#[derive(Debug, Serialize, ToSchema)]
-struct SkippedMessageView {
-    /// Its id.
-    #[schema(value_type = String, format = "uuid")]
-    id: MessageId,
-    /// Its current state.
-    #[schema(value_type = crate::enums::MessageStatus)]
-    status: Status,
-}
-
-impl From<ErasureReport> for ErasureView {
-    fn from(report: ErasureReport) -> Self {
-        let skipped = report.skipped.into_iter().map(|(id, status)| SkippedMessageView { id, status });
-        Self {
-            erased: report.messages,
-            saga_id: report.saga,
-            skipped: skipped.collect(),
-            resends_searched_to: report.resends_searched_to,
-        }
+fn erasure_view(report: ErasureReport) -> ErasureView {
+    let skipped =
+        report.skipped.into_iter().map(|(id, status)| SkippedMessageView { id, status: status.into() });
+    ErasureView {
+        erased: report.messages,
+        saga_id: report.saga,
+        skipped: skipped.collect(),
+        resends_searched_to: report.resends_searched_to,
     }
 }
 
@@ -170,7 +136,7 @@ async fn conclude(
     let counts = format!("{} erased, {} skipped", report.messages.len(), report.skipped.len());
     change.audit_details(hub, "erasure.end", target, counts).await;
     change.log_change();
-    Json(report.into())
+    Json(erasure_view(report))
 }
 
 async fn authorize(hub: &Hub, change: &ChangeRequest, params: Params, body: Body) -> Result<(), Problem> {

@@ -37,7 +37,8 @@ async fn round(client: &Client, message_type: &str) -> Result<(), Error> {
     for (name, _) in SUBSCRIBERS {
         let receive = Call::post(format!("/api/v1/services/{name}/receive")).json(r#"{"max":100}"#);
         let batch: ReceivedBatch<'_> = client.send(receive).await?.json()?;
-        let acks = AckBatchInput { ids: batch.messages.iter().map(|message| message.id).collect() };
+        let acks =
+            AckBatchInput { ids: batch.messages.iter().map(|message| message.id).collect(), attempts: None };
         client.send(Call::post("/api/v1/messages/ack").json(json!(acks).to_string())).await?;
     }
     let publication = json!({

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use hub_types::enums::JobAction;
+use hub_types::job::JobView;
 use indicatif::{ProgressBar, ProgressStyle};
 use message_hub_client::{Answer, Call, Client};
-use serde::Deserialize;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 
 use super::JobKind;
 use super::jobs::ITEM;
+use super::status::{action, has_ended, has_succeeded, progress_text, summary};
 use crate::commands::cluster;
 use crate::output::{self, Output};
 use crate::watch::{Outage, is_transient};
@@ -17,83 +19,6 @@ use crate::{Exit, Failure};
 
 /// How often the job is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-#[derive(Deserialize)]
-pub(super) struct Job {
-    id: u64,
-    action: String,
-    status: String,
-    #[serde(default)]
-    waiting_for: Option<String>,
-    matched: Option<u64>,
-    remaining: Option<u64>,
-    done: u64,
-    skipped: u64,
-    failed: u64,
-}
-
-impl Job {
-    fn has_ended(&self) -> bool {
-        matches!(self.status.as_str(), "finished" | "stopped")
-    }
-
-    /// Whether it ran to its end without a failure. An erasure must also have skipped nothing.
-    fn has_succeeded(&self) -> bool {
-        self.status == "finished" && self.failed == 0 && (self.action != "erase" || self.skipped == 0)
-    }
-
-    /// The result of a job that has done all.
-    fn summary(&self, kind: JobKind) -> String {
-        let did = match self.action.as_str() {
-            "erase" => {
-                return format!("job {} has finished: it erased all {} that matched", self.id, self.done);
-            }
-            "replay" => "replayed",
-            "discard" => "discarded",
-            "cancel" => "cancelled",
-            "backfill" => "copied",
-            _ => "resent",
-        };
-        let skipped = match self.skipped {
-            0 => String::new(),
-            skipped if self.action == "cancel" => {
-                format!(", and skipped {skipped} that had been delivered or had ended otherwise")
-            }
-            skipped => format!(", and skipped {skipped} that had changed or expired"),
-        };
-        format!("job {} has finished: it {did} {}{skipped}", self.id, kind.count(self.done, false))
-    }
-
-    /// What a stop does to the job, and how to see the result.
-    pub(super) fn stop_notice(&self, kind: JobKind) -> String {
-        let id = self.id;
-        let command = kind.command();
-        if self.status == "finished" {
-            return format!("job {id} had already finished. To see its result: {command} {id}");
-        }
-        if self.action == "backfill" {
-            return format!(
-                "job {id} stops: the subscriber gets no more of the past, and new publications no longer wait for it. To see how \
-                 far it got: {command} {id}"
-            );
-        }
-        format!(
-            "job {id} stops, and leaves the remaining messages unchanged. To see how far it got: {command} {id}"
-        )
-    }
-
-    /// The text beside the progress bar.
-    fn progress_text(&self) -> String {
-        match &self.waiting_for {
-            Some(service) if self.action == "cancel" => {
-                format!("waits until the running attempts at {service} end")
-            }
-            Some(service) => format!("waits until the backlog of {service} has room"),
-            None if self.matched.is_none() => "counting".to_owned(),
-            None => String::new(),
-        }
-    }
-}
 
 /// Begins a job with this call, and follows it. Ctrl-C or SIGTERM stops the job, and a second one ends the
 /// wait for that.
@@ -106,7 +31,7 @@ pub(super) async fn begin(client: &Client, output: Output, kind: JobKind, call: 
     let stop_requested = Notify::new();
     let work = async {
         let first = client.send(call).await?;
-        let id = first.json::<Job>()?.id;
+        let id = first.json::<JobView>()?.id;
         match watch(client, kind, first, stop_requested.notified()).await? {
             Some(last) => report(output, kind, &last),
             None => stop(client, output, kind, id).await,
@@ -149,7 +74,7 @@ pub(super) async fn follow(
     kind: JobKind,
     first: Answer,
 ) -> Result<(), Failure> {
-    let id = first.json::<Job>()?.id;
+    let id = first.json::<JobView>()?.id;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::failed)?;
 
     let Some(last) = watch(client, kind, first, interrupt.recv()).await? else {
@@ -166,12 +91,12 @@ async fn watch(
     first: Answer,
     interrupted: impl Future,
 ) -> Result<Option<Answer>, Failure> {
-    let job: Job = first.json()?;
+    let job: JobView = first.json()?;
     output::note(&format!("following job {}", job.id));
 
     let bar = progress_bar()?;
     let ended = async {
-        if job.action != "erase" && !job.has_ended() && cluster::is_restored(client).await {
+        if action(&job) != Some(JobAction::Erase) && !has_ended(&job) && cluster::is_restored(client).await {
             output::note("the cluster was restored, so the job waits for: message-hub cluster resume");
         }
         poll_until_ended(client, kind, first, &bar).await
@@ -187,13 +112,13 @@ async fn watch(
 
 /// Shows a job that has ended, and fails unless it has done all.
 fn report(output: Output, kind: JobKind, last: &Answer) -> Result<(), Failure> {
-    let job: Job = last.json()?;
-    if job.has_succeeded() && output.is_table() {
-        output::note(&job.summary(kind));
+    let job: JobView = last.json()?;
+    if has_succeeded(&job) && output.is_table() {
+        output::note(&summary(&job, kind));
         return Ok(());
     }
-    output.item(&last.body, ITEM)?;
-    if job.has_succeeded() { Ok(()) } else { Err(Failure::Reported(Exit::Partial)) }
+    output.item_of(&last.body, ITEM)?;
+    if has_succeeded(&job) { Ok(()) } else { Err(Failure::Reported(Exit::Partial)) }
 }
 
 pub(crate) fn progress_bar() -> Result<ProgressBar, Failure> {
@@ -214,13 +139,13 @@ async fn poll_until_ended(
 ) -> Result<Answer, Failure> {
     let mut outage = Outage::default();
     loop {
-        let job: Job = response.json()?;
+        let job: JobView = response.json()?;
         if let (Some(matched), Some(remaining)) = (job.matched, job.remaining) {
             bar.set_length(matched);
             bar.set_position(matched.saturating_sub(remaining));
         }
-        bar.set_message(job.progress_text());
-        if job.has_ended() {
+        bar.set_message(progress_text(&job));
+        if has_ended(&job) {
             return Ok(response);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -236,43 +161,5 @@ async fn poll_until_ended(
             }
             Err(error) => return Err(error.into()),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn job(status: &str, failed: u64) -> Job {
-        Job {
-            id: 7,
-            action: "replay".to_owned(),
-            status: status.to_owned(),
-            waiting_for: None,
-            matched: Some(9),
-            remaining: Some(0),
-            done: 8,
-            skipped: 1,
-            failed,
-        }
-    }
-
-    #[test]
-    fn the_end_of_a_job_is_one_line() {
-        let result = job("finished", 0).summary(JobKind::DeadLetters);
-        assert_eq!(
-            result,
-            "job 7 has finished: it replayed 8 dead letters, and skipped 1 that had changed or expired"
-        );
-        for (status, expected) in [("stopping", "how far it got"), ("finished", "had already finished")] {
-            let stopped = job(status, 0).stop_notice(JobKind::DeadLetters);
-            assert!(stopped.contains(expected) && stopped.ends_with("dead-letters jobs 7"), "{stopped}");
-        }
-    }
-
-    #[test]
-    fn a_job_that_was_stopped_has_not_done_all() {
-        assert!(job("finished", 0).has_succeeded() && !job("finished", 1).has_succeeded());
-        assert!(job("stopped", 0).has_ended() && !job("stopped", 0).has_succeeded());
     }
 }

@@ -4,16 +4,15 @@ use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::error::code;
 use hub_core::id::{MessageId, ServiceName};
+use hub_types::dead_letter::{DeadLetterGroup, DeadLetterGroups, DeadLetterView};
 use indicatif::{ProgressBar, ProgressStyle};
 use message_hub_client::{Call, Client, JobAction, JobFilter, OutOfOrder, push_query};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::messages::{self, PageArgs};
 use crate::args::ClientArgs;
 use crate::bulk::{self, FilterArgs, JobKind, JobOptions, JobRequest, Jobs};
-use crate::output::{self, Column};
+use crate::output::{self, ColumnOf, optional};
 use crate::{Exit, Failure, Output, completers, unregistered};
 
 /// Show, replay or discard messages that could not be delivered.
@@ -133,33 +132,19 @@ impl Selection {
     }
 }
 
-const LIST: &[Column] = &[
-    ("ID", "/id"),
-    ("FROM", "/sender_service"),
-    ("TO", "/target_service"),
-    ("TYPE", "/message_type"),
-    ("REASON", "/reason"),
-    ("DEAD SINCE", "/dead_at"),
-    ("ERROR", "/error_message"),
-    ("TARGET'S REASON", "/target_reason"),
+const GROUPS: &[ColumnOf<DeadLetterGroup>] = &[
+    ("COUNT", |group| group.count.to_string()),
+    ("TO", |group| group.service.to_string()),
+    ("TYPE", |group| group.message_type.to_string()),
+    ("REASON", |group| group.reason.to_string()),
+    ("ERROR", |group| optional(group.error_message.as_ref())),
+    ("TARGET'S REASON", |group| optional(group.target_reason.as_ref())),
+    ("NEWEST", |group| group.newest.to_string()),
 ];
 
-/// What the notes of `groups` depend on.
-#[derive(Deserialize)]
-struct Groups {
-    items: Vec<IgnoredAny>,
-    complete: bool,
-}
-
-const GROUPS: &[Column] = &[
-    ("COUNT", "/count"),
-    ("TO", "/service"),
-    ("TYPE", "/message_type"),
-    ("REASON", "/reason"),
-    ("ERROR", "/error_message"),
-    ("TARGET'S REASON", "/target_reason"),
-    ("NEWEST", "/newest"),
-];
+/// The dead letters that were replayed or discarded.
+const CHANGED: &[ColumnOf<DeadLetterView>] =
+    &[("ID", |message| message.id.to_string()), ("STATUS", |message| message.status.to_string())];
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.client.client()?;
@@ -172,7 +157,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             }
             page.push(&mut path);
             let response = client.send(Call::get(path)).await?;
-            output.page(&response.body, LIST)?;
+            output.page_of(&response.body, messages::columns::DEAD_LETTERS)?;
             unregistered::check_filter(&client, &response, service.as_ref()).await;
             Ok(())
         }
@@ -183,11 +168,11 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             }
 
             let response = client.send(Call::get(path)).await?;
-            let Groups { items, complete } = response.json()?;
+            let DeadLetterGroups { items, complete } = response.json()?;
             if !complete {
                 output::note("only the newest 10,000 dead letters are counted");
             }
-            output.page(&response.body, GROUPS)?;
+            output.page_of(&response.body, GROUPS)?;
 
             if output.is_table() && !items.is_empty() {
                 output::note(
@@ -228,16 +213,14 @@ async fn call_each(
     } else {
         ProgressBar::hidden()
     };
-    let mut rows = Vec::with_capacity(ids.len());
+    let mut changed = Vec::with_capacity(ids.len());
     let mut documents = Vec::with_capacity(ids.len());
     let mut worst: Option<Exit> = None;
     for id in ids {
         match client.send(call(*id)).await {
             Ok(response) => {
-                let document: Value = response.json()?;
-                let status = document.pointer("/status").and_then(Value::as_str).unwrap_or("done");
-                rows.push(vec![id.to_string(), status.to_owned()]);
-                documents.push(document);
+                changed.push(response.json()?);
+                documents.push(response.json()?);
             }
             Err(error)
                 if out_of_order == Some(OutOfOrder::Skip)
@@ -256,8 +239,8 @@ async fn call_each(
         bar.inc(1);
     }
     bar.finish_and_clear();
-    if !rows.is_empty() || !output.is_table() {
-        output.rows(&["ID", "STATUS"], &rows, &Value::Array(documents))?;
+    if !changed.is_empty() || !output.is_table() {
+        output.rows_of(&changed, CHANGED, &Value::Array(documents))?;
     }
     worst.map_or(Ok(()), |exit| Err(Failure::Reported(exit)))
 }

@@ -11,7 +11,7 @@ use hub_core::port::Clock;
 use hub_core::time::Timestamp;
 use hub_node_workers::clock::SystemTimeSource;
 use hub_storage::suite::RealClock;
-use hub_types::message_input::{CheckInput, MessageInput};
+use hub_types::message::{CheckInput, MessageInput};
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::Context;
 use message_hub_client::{
     AckInput, Call, CheckInput, ExtendInput, MessageError, MessageInput, NackInput, Options, ReceiveInput,
-    SnoozeInput,
 };
 use serde_json::json;
 use serde_json::value::to_raw_value;
@@ -44,9 +43,10 @@ async fn typed_calls_send_hold_consume_and_reply() -> anyhow::Result<()> {
     messages.extend(id, &ExtendInput { attempt: 1, seconds: 600 }).await?;
     messages.nack(id, &NackInput { attempt: 1, delay_seconds: Some(0), ..NackInput::default() }).await?;
     assert_eq!(messages.receive("rules", &wait).await?[0].attempt, 2);
-    messages.snooze(id, &SnoozeInput { attempt: 2, delay_seconds: 1, reason: None }).await?;
+    let snooze = NackInput { attempt: 2, delay_seconds: Some(1), snooze: true, ..NackInput::default() };
+    messages.nack(id, &snooze).await?;
     assert_eq!(messages.receive("rules", &wait).await?[0].attempt, 3);
-    messages.ack(id, &AckInput { reply: Some(to_raw_value(&42)?) }).await?;
+    messages.ack(id, &AckInput { reply: Some(&to_raw_value(&42)?), ..AckInput::default() }).await?;
     let reply = messages.request(&request, 30).await?.reply.context("no reply")?;
     assert_eq!(json!(reply.body), 42);
 

@@ -4,6 +4,7 @@
 #![warn(missing_docs)]
 
 mod answer;
+pub mod batch;
 mod call;
 mod client;
 mod credentials;
@@ -13,7 +14,6 @@ mod messages;
 mod options;
 mod problem;
 pub mod source;
-mod transaction;
 
 pub use answer::Answer;
 pub use call::{Call, push_query, segment};
@@ -21,7 +21,6 @@ pub use client::Client;
 pub use credentials::{TokenLookup, read_token_file};
 pub use download::Download;
 pub use error::Error;
-pub use hub_types::access::RevocationInput;
 pub use hub_types::breaker::{BreakerConfigInput, BreakerInput, ModeInput, ResetInput};
 pub use hub_types::cluster::{
     CatchUpView, CheckView, ClusterView, DrainInput, GroupView, GroupsView, NodeView, StandstillView,
@@ -29,7 +28,6 @@ pub use hub_types::cluster::{
 };
 pub use hub_types::consumer::{
     AckBatchInput, AckInput, ExtendInput, LeaseView, NackInput, ReceiveInput, ReceivedBatch, ReceivedMessage,
-    SnoozeInput,
 };
 pub use hub_types::enums::{
     BodyFormat, DeliveryMode, Group, HealthCheckKind, JobAction, KeyForm, KeyOrdering, OutOfOrder,
@@ -38,22 +36,21 @@ pub use hub_types::enums::{
 pub use hub_types::id::MessageId;
 pub use hub_types::job::{JobFilter, JobInput};
 pub use hub_types::message::{
-    AcceptedView, AttemptView, CopyView, MessageOutcomeView, MessagePage, MessageStatus, MessageView,
-    ReplyView, WaitingFor,
+    AcceptedView, AttemptView, CheckInput, CopyView, MessageInput, MessageOutcomeView, MessagePage,
+    MessageStatus, MessageView, ReplyView, ResendError, ResendKind, WaitingFor,
 };
-pub use hub_types::message_input::{CheckInput, MessageInput};
 pub use hub_types::relay::{RelayReportInput, RelayReportView};
-pub use hub_types::resend::{ResendError, ResendKind};
-pub use hub_types::resolve::{ResolveInput, SagaResolveInput};
-pub use hub_types::service::{InstanceInput, MaintenanceInput, RegistrationInput, SecretInput};
-pub use hub_types::service_settings::{
-    DeliveryInput, Headers, HealthCheckInput, RetryInput, ServiceSettings, TransactionsInput,
+pub use hub_types::revocation::RevocationInput;
+pub use hub_types::saga::SagaResolveInput;
+pub use hub_types::service::{
+    DeliveryInput, Headers, HealthCheckInput, InstanceInput, MaintenanceInput, RegistrationInput, RetryInput,
+    SecretInput, ServiceSettings, TransactionsInput,
 };
 pub use hub_types::time::Timestamp;
 pub use hub_types::topic::{
     BackfillPreview, BackfillView, SubscriptionInput, SubscriptionView, TopicInput, TopicPage, TopicView,
 };
+pub use hub_types::transaction::{ParticipantInput, ResolveInput, TransactionInput};
 pub use messages::{MessageError, Messages};
 pub use options::Options;
-pub use problem::{FieldProblem, Problem, VoteProblem};
-pub use transaction::{NewParticipant, NewTransaction, TRANSACTIONS};
+pub use problem::{FieldProblem, Problem, VoteProblem, strip_errors_hint};

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use hub_types::consumer::{AttemptAck, NackBody};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::{
     AcceptedView, AckInput, Call, Client, Error, ExtendInput, LeaseView, MessageId, MessageInput,
-    MessageOutcomeView, MessageStatus, MessageView, NackInput, ReceiveInput, ReceivedBatch, ReceivedMessage,
-    SnoozeInput, segment,
+    MessageOutcomeView, MessageView, NackInput, ReceiveInput, ReceivedBatch, ReceivedMessage, segment,
 };
 
 const MESSAGES: &str = "/api/v1/messages";
@@ -55,11 +53,11 @@ impl Messages<'_> {
     /// Sends a message to its target or its topic. With `check`, the hub holds it until
     /// [`confirm`](Self::confirm).
     ///
-    /// The repeat of a message that has ended and is deleted has the status `Unknown("deleted")`.
+    /// The repeat of a message that has ended and is deleted has `deleted`, and the status of the first
+    /// response.
     pub async fn send(self, message: &MessageInput) -> Result<AcceptedView, MessageError> {
         let query = if message.check.is_some() { "?hold=true" } else { "" };
-        let response = self.client.send(post(format!("{MESSAGES}{query}"), message)?).await?;
-        Ok(response.json::<SendResponse>()?.into())
+        Ok(self.client.send(post(format!("{MESSAGES}{query}"), message)?).await?.json()?)
     }
 
     /// Sends a message, and waits up to 60 seconds for its reply. If the time runs out, the result has no
@@ -102,37 +100,13 @@ impl Messages<'_> {
     }
 
     /// Reports that the work on a leased message is done.
-    pub async fn ack(self, id: MessageId, input: &AckInput) -> Result<LeaseView, MessageError> {
+    pub async fn ack(self, id: MessageId, input: &AckInput<'_>) -> Result<LeaseView, MessageError> {
         Ok(self.client.send(post(format!("{MESSAGES}/{id}/ack"), input)?).await?.json()?)
     }
 
-    /// Like [`ack`](Self::ack), and names the attempt that did the work. If a later one holds the message,
-    /// its ordering key waits for that.
-    pub async fn ack_attempt(
-        self,
-        id: MessageId,
-        attempt: u32,
-        input: &AckInput,
-    ) -> Result<LeaseView, MessageError> {
-        let body = AttemptAck { attempt: Some(attempt), reply: input.reply.as_deref(), reply_dropped: false };
-        Ok(self.client.send(post(format!("{MESSAGES}/{id}/ack"), &body)?).await?.json()?)
-    }
-
-    /// Reports that the work on a leased message has failed.
+    /// Reports that the work on a leased message has failed. With `snooze`, that uses no retry.
     pub async fn nack(self, id: MessageId, input: &NackInput) -> Result<LeaseView, MessageError> {
         Ok(self.client.send(post(format!("{MESSAGES}/{id}/nack"), input)?).await?.json()?)
-    }
-
-    /// Returns a leased message for later, without using a retry.
-    pub async fn snooze(self, id: MessageId, input: &SnoozeInput) -> Result<LeaseView, MessageError> {
-        let body = NackBody {
-            attempt: input.attempt,
-            delay_seconds: Some(input.delay_seconds),
-            reject: false,
-            snooze: true,
-            reason: input.reason.clone(),
-        };
-        Ok(self.client.send(post(format!("{MESSAGES}/{id}/nack"), &body)?).await?.json()?)
     }
 
     /// Extends a lease.
@@ -145,39 +119,6 @@ impl Messages<'_> {
     }
 }
 
-/// The response to a send. The released [`AcceptedView`] cannot get the field `deleted`.
-#[derive(Deserialize)]
-struct SendResponse {
-    #[serde(flatten)]
-    accepted: AcceptedView,
-    #[serde(default)]
-    deleted: bool,
-}
-
-impl From<SendResponse> for AcceptedView {
-    fn from(SendResponse { accepted, deleted }: SendResponse) -> Self {
-        if deleted {
-            Self { status: MessageStatus::Unknown("deleted".to_owned()), ..accepted }
-        } else {
-            accepted
-        }
-    }
-}
-
 fn post(path: String, body: &impl Serialize) -> serde_json::Result<Call> {
     Ok(Call::post(path).json(serde_json::to_vec(body)?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_repeat_of_a_deleted_message_is_not_reported_as_pending() {
-        let first = r#""id":"019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10","status":"pending","created_at":"2026-11-23T08:00:00Z""#;
-        for (rest, status) in [("", "pending"), (r#","deleted":true"#, "deleted")] {
-            let response: SendResponse = serde_json::from_str(&format!("{{{first}{rest}}}")).unwrap();
-            assert_eq!(AcceptedView::from(response).status.as_str(), status);
-        }
-    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hub_types::resend::RESENT_FROM;
+use hub_types::message::RESENT_FROM;
 use serde::de::IgnoredAny;
 use strum::IntoStaticStr;
 

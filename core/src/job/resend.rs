@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hub_types::resend::RESENT_FROM;
+use hub_types::message::RESENT_FROM;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::Job;

@@ -100,6 +100,9 @@ enums! {
     /// What a replay does with a dead letter that would arrive after newer messages of its ordering key.
     OutOfOrder { Send, Skip }
 
+    /// Why a saga compensates.
+    SagaCause { Rejected, Failed, Timeout, Aborted }
+
     /// An operator's word on a stuck step.
     SagaResolution { Done, Failed }
 
@@ -144,6 +147,47 @@ enums! {
 
     /// Whether a message does a step of a saga, or undoes it.
     SagaPhase { Action, Compensation }
+
+    /// The state of a transaction.
+    TransactionStatus { Active, Preparing, Prepared, Committing, Committed, Aborting, Aborted }
+
+    /// The decision on a transaction.
+    TransactionOutcome { Committed, Aborted }
+
+    /// A participant's vote.
+    Vote { Prepared, ReadOnly, No }
+
+    /// Whether a participant has followed the decision.
+    BranchState { Open, Done, Stuck, Heuristic, Resolved }
+
+    /// The state of a saga.
+    SagaStatus { Running, Compensating, Stuck, Completed, Compensated }
+
+    /// Why a saga needs an operator.
+    SagaStuckReason { PivotUnknown, ActionFailed, CompensationFailed, Restored }
+
+    /// The state of a saga's step.
+    SagaStepStatus {
+        Pending, Running, Waiting, Done, Rejected, Failed, Compensating, Compensated, Stuck, Skipped,
+    }
+
+    /// How a saga's message has ended. `not_sent`: it never arrived. `failed`: it may have.
+    SagaMessageOutcome { Delivered, Rejected, NotSent, Failed }
+
+    /// What happens if a run is due while the last message is open.
+    OverlapPolicy { Allow, Skip }
+
+    /// Which of the missed runs is sent.
+    CatchUpPolicy { Last, None }
+
+    /// Why a run was left out.
+    SkipReason { Overlap, Missed, Denied }
+
+    /// Whether participants and messages have followed a decision.
+    Phase2 { Done, Pending, Split }
+
+    /// What an entry of a timeline is. `copy`: a subscriber's copy of a publication.
+    TimelineKind { Transaction, Saga, Message, Copy }
 
     /// A group of nodes that replicate the same data.
     #[derive(strum::Display)]

@@ -9,11 +9,7 @@ use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, NewMessage, Status};
 use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, Consistency, StoreError};
-use hub_core::time::Timestamp;
-use hub_types::message::WaitingFor;
-use serde::Serialize;
-use serde_with::skip_serializing_none;
-use utoipa::ToSchema;
+use hub_types::message::AcceptedView;
 
 use super::held_limit::held_refusals;
 use super::repeat::store_or_replay;
@@ -23,47 +19,16 @@ use crate::problem::Problem;
 /// `Idempotent-Replayed`: an earlier request with the same key has done all of this.
 const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 
-/// A message that was accepted.
-// The client's type of this name is released, so it cannot get new fields.
-#[skip_serializing_none]
-#[derive(Clone, Debug, Serialize, ToSchema)]
-pub struct AcceptedView {
-    /// Its id.
-    #[schema(value_type = String, format = "uuid")]
-    pub id: MessageId,
-    /// Its state: `pending` or `held` for a new message, and the present one after a `wait` and for a repeat,
-    /// unless it is `deleted`.
-    #[schema(value_type = crate::enums::MessageStatus)]
-    pub status: Status,
-    /// When it was accepted.
-    pub created_at: Timestamp,
-    /// True when an earlier request with the same key had sent it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub replayed: bool,
-    /// True for a repeat whose message has ended and is deleted. How it ended is unknown, and `status` is
-    /// that of the first response.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub deleted: bool,
-    /// After a `wait`: why the last attempt failed.
-    pub error_message: Option<String>,
-    /// After a `wait`: what the target said when the last attempt failed. Needs the scope `messages:read`.
-    pub target_reason: Option<String>,
-    /// After a `wait` that has timed out: what the message waits for. Needs the scope `messages:read`.
-    pub waiting_for: Option<Box<WaitingFor>>,
-}
-
-impl From<Accepted> for AcceptedView {
-    fn from(Accepted { id, status, created_at, replayed }: Accepted) -> Self {
-        Self {
-            id,
-            status,
-            created_at,
-            replayed,
-            deleted: false,
-            error_message: None,
-            target_reason: None,
-            waiting_for: None,
-        }
+fn accepted_view(Accepted { id, status, created_at, replayed }: Accepted) -> AcceptedView {
+    AcceptedView {
+        id,
+        status: status.into(),
+        created_at,
+        replayed,
+        deleted: false,
+        error_message: None,
+        target_reason: None,
+        waiting_for: None,
     }
 }
 
@@ -116,12 +81,12 @@ async fn store(
     let read_error = |error| StoreError::Unknown(format!("a repeated message could not be read: {error}"));
     let mut statuses = statuses.map_err(read_error)?.into_iter();
     let outcomes = results.into_iter().map(|result| {
-        let accepted = AcceptedView::from(result?);
+        let accepted = accepted_view(result?);
         if !accepted.replayed {
             return Ok(accepted);
         }
         match statuses.next().flatten() {
-            Some(status) => Ok(AcceptedView { status, ..accepted }),
+            Some(status) => Ok(AcceptedView { status: status.into(), ..accepted }),
             // With the status `held`, the sender would commit its work for a message that may have been
             // dropped.
             None if sender_decides => Err(deleted(accepted.id)),

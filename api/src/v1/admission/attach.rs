@@ -12,8 +12,9 @@ use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, IdempotencyKey, NewMessage};
 use hub_core::port::{AcceptMode, Consistency, HoldResolution, StoreError};
 use hub_core::transaction::{Refused, RequestedPhase, TransactionId};
+use hub_types::message::AcceptedView;
 
-use super::accept::{AcceptOutcome, AcceptedView, accept};
+use super::accept::{AcceptOutcome, accept};
 use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::submit;

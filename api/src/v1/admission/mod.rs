@@ -19,7 +19,6 @@ mod repeat;
 mod room;
 mod template;
 
-pub use accept::AcceptedView;
 pub(super) use accept::{AcceptOutcome, accept, mark_replayed};
 pub(super) use admit::{Admission, AdmissionResult, CommitScope, LookupCache};
 pub(super) use attach::{accept_and_attach, attach, attach_accepted};

@@ -10,15 +10,15 @@ use axum::response::{IntoResponse, Response};
 use hub_core::delivery::Ack;
 use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
-use hub_core::message::{Attempt, MAX_REPLY_BYTES, Status, Summary};
+use hub_core::message::{Attempt, MAX_REPLY_BYTES, Summary};
 use hub_core::port::{AckOutcome, Consistency};
 use hub_core::saga::{NO_ROOM_FOR_REPLY_ERROR, Saga};
-use hub_types::consumer::AttemptAck;
+use hub_types::consumer::{AckBatchInput, AckInput, LeaseView};
+use hub_types::message::MessageStatus;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::audit::ConsumerAudit;
-use super::view::LeaseView;
 use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
 use crate::extract::{Params, message_id, read_body, read_optional_body};
 use crate::hub::Hub;
@@ -30,39 +30,24 @@ use crate::v1::message::{conflict, no_message};
 /// Most ids in one call.
 const MAX_IDS: usize = 1_000;
 
-/// Several messages whose work is done.
-// The client's type of this name is released, so it cannot get `attempts`.
-#[derive(ToSchema)]
-#[schema(example = json!({"ids": ["019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"], "attempts": [1]}))]
-struct AckBatchInput {
-    /// Their ids.
-    #[schema(value_type = Vec<String>, max_items = 1000)]
-    ids: Vec<MessageId>,
-    /// The `attempt` of each, in the same order.
-    #[schema(value_type = Option<Vec<u32>>, max_items = 1000)]
-    attempts: Option<Vec<NonZeroU32>>,
-}
-
-impl AckBatchInput {
-    fn read(reader: &mut Reader<'_, '_, '_>) -> Self {
-        let ids = reader.array("ids", MAX_IDS, |item, path, errors| {
-            let id: Option<MessageId> = serde_json::from_str(item.get()).ok();
-            if id.is_none() {
-                FieldError::invalid(path.pointer(), "must be the id of a message").add_to(errors);
-            }
-            id
-        });
-        if ids.is_none() && reader.has_no_errors() {
-            reader.invalid("ids", "is required");
+fn read_ack_batch(reader: &mut Reader<'_, '_, '_>) -> AckBatchInput {
+    let ids = reader.array("ids", MAX_IDS, |item, path, errors| {
+        let id: Option<MessageId> = serde_json::from_str(item.get()).ok();
+        if id.is_none() {
+            FieldError::invalid(path.pointer(), "must be the id of a message").add_to(errors);
         }
-        let ids = ids.unwrap_or_default();
-
-        let attempts: Option<Vec<NonZeroU32>> = reader.typed("attempts", "an array of numbers from 1");
-        if attempts.as_ref().is_some_and(|attempts| attempts.len() != ids.len()) && reader.has_no_errors() {
-            reader.invalid("attempts", "must have one number for each id");
-        }
-        Self { ids, attempts }
+        id
+    });
+    if ids.is_none() && reader.has_no_errors() {
+        reader.invalid("ids", "is required");
     }
+    let ids = ids.unwrap_or_default();
+
+    let attempts: Option<Vec<NonZeroU32>> = reader.typed("attempts", "an array of numbers from 1");
+    if attempts.as_ref().is_some_and(|attempts| attempts.len() != ids.len()) && reader.has_no_errors() {
+        reader.invalid("attempts", "must have one number for each id");
+    }
+    AckBatchInput { ids, attempts }
 }
 
 /// Acknowledge a message
@@ -75,7 +60,7 @@ impl AckBatchInput {
     operation_id = "ackMessage",
     tag = "consumers",
     params(("id" = String, Path, description = "The message's id.", format = "uuid")),
-    request_body = Option<AttemptAck>,
+    request_body = Option<AckInput>,
     responses((status = 200, description = "The message is delivered.", body = LeaseView)),
 )]
 pub(super) async fn ack(
@@ -88,7 +73,7 @@ pub(super) async fn ack(
     admit_call(&change.caller, params)?;
     let message = message_id(&id)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_REPLY_BYTES + MAX_BODY_BYTES).await?;
-    let AttemptAck { attempt, reply, reply_dropped } = json::read_valid(&body.bytes, |reader| AttemptAck {
+    let AckInput { attempt, reply, reply_dropped } = json::read_valid(&body.bytes, |reader| AckInput {
         attempt: reader.number("attempt", 1, u32::MAX),
         reply: reader.raw("reply"),
         reply_dropped: reader.typed("reply_dropped", "true or false").unwrap_or(false),
@@ -103,7 +88,7 @@ pub(super) async fn ack(
         let lacks_room = |saga: &Arc<Saga>| !saga.has_room_for_reply(reply.get().len());
         hub.view.with(|state| state.sagas.by_message().get(&message).is_some_and(lacks_room))
     });
-    let warnings = if is_lost { vec![NO_ROOM_FOR_REPLY_ERROR] } else { Vec::new() };
+    let warnings = if is_lost { vec![NO_ROOM_FOR_REPLY_ERROR.to_owned()] } else { Vec::new() };
 
     let ack = Ack { message, attempt, reply: reply.map(|reply| reply.get().into()), reply_dropped };
     let view = ack_all(&hub, &change, vec![ack]).await?.pop().ok_or_else(Problem::internal)??;
@@ -146,7 +131,7 @@ pub(super) async fn ack_batch(
 ) -> Result<Response, Problem> {
     admit_call(&change.caller, params)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
-    let AckBatchInput { ids, attempts } = json::read_valid(&body.bytes, AckBatchInput::read)?;
+    let AckBatchInput { ids, attempts } = json::read_valid(&body.bytes, read_ack_batch)?;
     let mut attempts = attempts.into_iter().flatten().map(NonZeroU32::get);
     let acks = ids.into_iter().map(|message| Ack { attempt: attempts.next(), ..Ack::new(message) }).collect();
 
@@ -212,7 +197,7 @@ fn with_kept_reply(ack: Ack, summary: &Summary) -> Ack {
 
 fn ack_view(id: MessageId, outcome: AckOutcome) -> Result<LeaseView, Problem> {
     match outcome {
-        AckOutcome::Delivered | AckOutcome::Repeated => Ok(LeaseView::new(id, Status::Delivered)),
+        AckOutcome::Delivered | AckOutcome::Repeated => Ok(LeaseView::new(id, MessageStatus::Delivered)),
         AckOutcome::Conflict(status) if status.is_open() => {
             let detail = format!("the message is {status}, and nobody has received it yet");
             Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_status(status.into_str()))

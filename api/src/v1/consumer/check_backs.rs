@@ -6,10 +6,8 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use hub_core::error::code;
-use hub_core::id::MessageId;
 use hub_core::message::HoldKind;
-use serde::Serialize;
-use utoipa::ToSchema;
+use hub_types::consumer::{CheckBackList, CheckBackView};
 
 use super::admit_call;
 use crate::extract::{Caller, Params, service_name};
@@ -18,23 +16,6 @@ use crate::port_errors::read_problem;
 use crate::problem::Problem;
 
 const PAGE_SIZE: usize = 1_000;
-
-/// The check-backs that are due for a sender.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct CheckBackList {
-    /// At most 1,000, oldest first.
-    items: Vec<CheckBackView>,
-}
-
-/// A held message that its sender has neither confirmed nor discarded in time.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct CheckBackView {
-    /// The message.
-    #[schema(value_type = String, format = "uuid")]
-    message_id: MessageId,
-    /// Its `check.path`.
-    path: String,
-}
 
 /// List check-backs
 ///

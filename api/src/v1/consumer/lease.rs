@@ -14,11 +14,10 @@ use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Summary};
 use hub_core::port::Consistency;
-use hub_types::consumer::{ExtendInput, NackBody};
-use utoipa::ToSchema;
+use hub_types::consumer::{ExtendInput, LeaseView, NackInput, ReleaseInput};
+use hub_types::message::MessageStatus;
 
 use super::audit::ConsumerAudit;
-use super::view::LeaseView;
 use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
 use crate::extract::{Caller, Params, message_id, read_optional_body};
 use crate::hub::Hub;
@@ -45,7 +44,7 @@ const MAX_LEASE_SECONDS: u32 = MAX_LEASE.as_secs() as u32;
         ("id" = String, Path, description = "The message's id.", format = "uuid"),
         ("Hub-Unreadable" = Option<String>, Header, description = "`type` if this release has no handler for the message, or `content` if the content does not fit it. The hub then decides between a retry and a rejection, and never rejects the step of a saga."),
     ),
-    request_body = NackBody,
+    request_body = NackInput,
     responses((status = 200, description = "The message waits for a retry, or is a dead letter.", body = LeaseView)),
 )]
 pub(super) async fn nack(
@@ -58,7 +57,7 @@ pub(super) async fn nack(
     admit_call(&change.caller, params)?;
     let id = message_id(&id)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-    let NackBody { attempt, delay_seconds, reject, snooze, reason } =
+    let NackInput { attempt, delay_seconds, reject, snooze, reason } =
         json::read_valid(&body.bytes, read_nack)?;
     let delay = delay_seconds.map(|seconds| Duration::from_secs(seconds.into()));
     let unreadable = change.headers.get(Unreadable::HEADER).map(|value| Unreadable::parse(value.as_bytes()));
@@ -72,8 +71,8 @@ pub(super) async fn nack(
         unlock_key(&hub, id, &summary, attempt, deadline).await?;
         let lease = find_lease(id, &summary, attempt)?;
         match hub.store_call(deadline, hub.consumers.nack(lease, &summary, nack, deadline)).await? {
-            Some(SettleOutcome::RetryAt { at, .. }) => Ok((Status::Retrying, Some(at))),
-            Some(_) => Ok((Status::DeadLetter, None)),
+            Some(SettleOutcome::RetryAt { at, .. }) => Ok((MessageStatus::Retrying, Some(at))),
+            Some(_) => Ok((MessageStatus::DeadLetter, None)),
             None => Err(lease_lost(id, attempt)),
         }
     };
@@ -81,15 +80,6 @@ pub(super) async fn nack(
     let audit = ConsumerAudit::new(&hub, &change, "message.nack", [(id, &summary.target)]);
     let (status, retry_at) = audit.around(work).await?;
     Ok(Json(LeaseView { retry_at, ..LeaseView::new(id, status) }))
-}
-
-/// A lease under which no work was begun.
-#[derive(ToSchema)]
-#[schema(example = json!({"attempt": 1}))]
-struct ReleaseInput {
-    /// The `attempt` of the message as you received it.
-    #[schema(minimum = 1)]
-    attempt: u32,
 }
 
 /// Release a lease
@@ -169,8 +159,8 @@ pub(super) async fn extend(
     let cause = hub.view.with(|state| state.sagas.by_message().get(&id)?.interruption(hub.clock.now()));
     Ok(Json(LeaseView {
         lease_until: Some(until),
-        saga_cause: cause.map(<&str>::from),
-        ..LeaseView::new(id, Status::Delivering)
+        saga_cause: cause.map(|cause| cause.into_str().to_owned()),
+        ..LeaseView::new(id, MessageStatus::Delivering)
     }))
 }
 
@@ -178,7 +168,7 @@ fn read_attempt(reader: &mut Reader<'_, '_, '_>) -> u32 {
     reader.required_number("attempt", 1, u32::MAX).unwrap_or_default()
 }
 
-fn read_nack(reader: &mut Reader<'_, '_, '_>) -> NackBody {
+fn read_nack(reader: &mut Reader<'_, '_, '_>) -> NackInput {
     let attempt = read_attempt(reader);
     let snooze = reader.typed("snooze", "true or false").unwrap_or(false);
     let delay_seconds = if snooze {
@@ -198,7 +188,7 @@ fn read_nack(reader: &mut Reader<'_, '_, '_>) -> NackBody {
     {
         reader.invalid("reason", format!("must be at most {MAX_REASON_CHARS} characters, none of them NUL"));
     }
-    NackBody { attempt, delay_seconds, reject, snooze, reason: reason.map(String::from) }
+    NackInput { attempt, delay_seconds, reject, snooze, reason: reason.map(String::from) }
 }
 
 async fn read_own(hub: &Hub, caller: &Caller, id: MessageId, deadline: Instant) -> Result<Summary, Problem> {

@@ -6,7 +6,6 @@ mod check_backs;
 mod lease;
 mod receive;
 mod restored;
-mod view;
 
 use std::sync::Arc;
 use std::time::Instant;

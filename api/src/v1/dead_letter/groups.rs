@@ -7,15 +7,12 @@ use axum::Json;
 use axum::extract::State;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use hub_core::access::Scope;
-use hub_core::control::Formats;
-use hub_core::delivery::DeadReason;
-use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{DeadGroup, DeadGroups, Filter, Record};
+use hub_core::formats::Formats;
+use hub_core::id::ServiceName;
+use hub_core::message::{DeadGroup, DeadGroups, DeadReason, Filter, Record};
 use hub_core::port::StoreError;
 use hub_core::target_reason::{self, NONE};
-use hub_core::time::Timestamp;
-use serde::Serialize;
-use utoipa::ToSchema;
+use hub_types::dead_letter::{DeadLetterFilter, DeadLetterGroup, DeadLetterGroups};
 
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
@@ -28,89 +25,29 @@ const MAX_COUNTED: u32 = 10_000;
 /// How many targets of a manager are read at a time.
 const CONCURRENT_READS: usize = 2;
 
-/// Dead letters, grouped.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct DeadLetterGroups {
-    /// The groups, largest first.
-    pub items: Vec<DeadLetterGroup>,
-    /// False if there are more than 10,000 dead letters: then only the newest 10,000 are counted.
-    pub complete: bool,
-}
+fn group_view(group: DeadGroup, shows_reasons: bool) -> DeadLetterGroup {
+    let DeadGroup { target, reason, error, message_type, target_reason, count, oldest, newest, example } =
+        group;
+    let service: Arc<str> = target.as_str().into();
 
-/// Dead letters for one service that have the same type and cause.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct DeadLetterGroup {
-    /// The service that they were for.
-    pub service: Arc<str>,
-    /// Why the hub gave up.
-    #[schema(value_type = crate::enums::DeadReason)]
-    pub reason: Arc<str>,
-    /// The last error; null if no attempt was made.
-    #[schema(required = true, example = "could not connect to the target")]
-    pub error_message: Option<Arc<str>>,
-    /// Their type.
-    pub message_type: Arc<str>,
-    /// What the target has said in its last response or nack; null if nothing, or if the caller may not read
-    /// contents. If their reasons differ in numbers or ids, this pattern has `<*>` in those places.
-    #[schema(required = true, example = "validation failed")]
-    pub target_reason: Option<String>,
-    /// How many there are.
-    pub count: u64,
-    /// When the first of them became a dead letter.
-    pub oldest: Timestamp,
-    /// When the last of them did.
-    pub newest: Timestamp,
-    /// One of them, as an example: the message that was accepted last.
-    #[schema(value_type = String, format = "uuid")]
-    pub example: MessageId,
-    /// The parameters with which `GET /dead-letters` lists exactly this group. As the filter of a job, they
-    /// take exactly this group.
-    pub filter: DeadLetterFilter,
-}
-
-/// Parameters of `GET /dead-letters`.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct DeadLetterFilter {
-    /// `service`.
-    pub service: Arc<str>,
-    /// `reason`.
-    #[schema(value_type = crate::enums::DeadReason)]
-    pub reason: Arc<str>,
-    /// `error`.
-    #[schema(example = "could not connect to the target")]
-    pub error: Arc<str>,
-    /// `message_type`.
-    pub message_type: Arc<str>,
-    /// `target_reason`; left out if the caller may not read contents.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub target_reason: Option<String>,
-}
-
-impl DeadLetterGroup {
-    fn new(group: DeadGroup, shows_reasons: bool) -> Self {
-        let DeadGroup { target, reason, error, message_type, target_reason, count, oldest, newest, example } =
-            group;
-        let service: Arc<str> = target.as_str().into();
-
-        let filter = DeadLetterFilter {
-            service: Arc::clone(&service),
-            reason: Arc::clone(&reason),
-            error: error.clone().unwrap_or_else(|| NONE.into()),
-            message_type: Arc::clone(&message_type),
-            target_reason: shows_reasons.then(|| target_reason.clone().unwrap_or_else(|| NONE.to_owned())),
-        };
-        Self {
-            service,
-            reason,
-            error_message: error,
-            message_type,
-            target_reason,
-            count,
-            oldest,
-            newest,
-            example,
-            filter,
-        }
+    let filter = DeadLetterFilter {
+        service: Arc::clone(&service),
+        reason: Arc::clone(&reason),
+        error: error.clone().unwrap_or_else(|| NONE.into()),
+        message_type: Arc::clone(&message_type),
+        target_reason: shows_reasons.then(|| target_reason.clone().unwrap_or_else(|| NONE.to_owned())),
+    };
+    DeadLetterGroup {
+        service,
+        reason,
+        error_message: error,
+        message_type,
+        target_reason,
+        count,
+        oldest,
+        newest,
+        example,
+        filter,
     }
 }
 
@@ -194,12 +131,8 @@ pub(super) async fn groups(
             || caller.0.manages(&group.target)
             || caller.0.is_target(&group.target, group.example.time())
     };
-    let items = found
-        .groups
-        .into_iter()
-        .filter(is_visible)
-        .map(|group| DeadLetterGroup::new(group, shows_reasons))
-        .collect();
+    let items =
+        found.groups.into_iter().filter(is_visible).map(|group| group_view(group, shows_reasons)).collect();
     Ok(Json(DeadLetterGroups { items, complete: found.complete }))
 }
 

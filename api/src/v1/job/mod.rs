@@ -17,7 +17,6 @@ use hub_core::job::{Action, Job, JobId};
 pub(crate) use preview::{COUNT_TIMEOUT, PAGE_SIZE, exceeded_history, find_matches};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
-pub use view::{JobExclusion, JobPage, JobPreview, JobView};
 
 use crate::extract::Caller;
 use crate::hub::Hub;

@@ -13,11 +13,12 @@ use hub_core::control::{Command, JobCommand, Refusal, Reply};
 use hub_core::error::code;
 use hub_core::job::{Action, Job, JobSpec};
 use hub_core::port::Consistency;
-use hub_types::job::JobInput;
+use hub_types::job::{JobInput, JobPreview, JobView};
 
 use super::parse::{JobRequest, Requester, job_request};
 use super::preview::preview;
-use super::{JobKind, JobPreview, JobView, job_id};
+use super::view::job_view;
+use super::{JobKind, job_id};
 use crate::extract::{Caller, Params, read_body, reject_preconditions};
 use crate::hub::Hub;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
@@ -134,7 +135,7 @@ async fn begin(
     let job = job_from_reply(change.audited(hub, action, target, work).await?)?;
     let location = format!("{PREFIX}/{}/{}", kind.path(), job.id);
     let headers: [(HeaderName, String); 1] = [(LOCATION, location)];
-    Ok((StatusCode::ACCEPTED, headers, Json(JobView::from(&*job))).into_response())
+    Ok((StatusCode::ACCEPTED, headers, Json(job_view(&job))).into_response())
 }
 
 /// Requires the job of a caller who is no operator to take only messages that the caller may repair.
@@ -268,5 +269,5 @@ async fn stop(
     let command = Command::Job(JobCommand::Stop { job: id, by, at });
     let work = async { change.propose(hub, command, hub.deadline()).await };
     let job = job_from_reply(change.audited(hub, "job.stop", id, work).await?)?;
-    Ok(Json(JobView::from(&*job)))
+    Ok(Json(job_view(&job)))
 }

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use axum::response::Response;
 use hub_core::control::State;
-use hub_core::job::{Action, Exclusion, JobCursor, JobSpec, scan};
+use hub_core::job::{Action, Exclusion, JobCursor, JobSpec};
+use hub_core::job_scan::scan;
 use hub_core::message::Record;
 use hub_core::time::Timestamp;
+use hub_types::job::{JobExclusion, JobPreview};
 
-use super::view::{JobExclusion, JobPreview};
 use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
@@ -87,8 +88,8 @@ pub(crate) async fn find_matches(hub: &Hub, state: &State, spec: &JobSpec) -> Re
             }
 
             let group = excluded.entry(exclusion).or_insert_with(|| JobExclusion {
-                reason: exclusion.into_str(),
-                explanation: exclusion.describe(),
+                reason: exclusion.into_str().to_owned(),
+                explanation: exclusion.describe().to_owned(),
                 count: 0,
                 ids: Vec::new(),
             });

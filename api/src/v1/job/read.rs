@@ -6,8 +6,10 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use hub_core::control::Refusal;
+use hub_types::job::{JobPage, JobView};
 
-use super::{JobKind, JobPage, JobView, job_id};
+use super::view::job_view;
+use super::{JobKind, job_id};
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::parameters::ConsistencyParam;
@@ -64,7 +66,7 @@ async fn list(hub: &Hub, caller: &Caller, mut params: Params, kind: JobKind) -> 
         .values()
         .rev()
         .filter(|job| kind.includes(job) && caller.can_see_job(job));
-    let items = jobs.map(|job| JobView::from(&**job)).collect();
+    let items = jobs.map(|job| job_view(job)).collect();
     Ok(control_read.respond(hub, Json(JobPage { items })))
 }
 
@@ -128,5 +130,5 @@ async fn get(
         .get(id)
         .filter(|job| kind.includes(job) && caller.can_see_job(job))
         .ok_or(Refusal::NoJob)?;
-    Ok(control_read.respond(hub, Json(JobView::from(&**job))))
+    Ok(control_read.respond(hub, Json(job_view(job))))
 }

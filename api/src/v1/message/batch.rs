@@ -11,13 +11,13 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::error::{FieldError, code};
-use hub_core::message::{Draft, MessageContext, MessageInput, NewMessage};
+use hub_core::message::{Draft, NewMessage};
 use hub_core::port::{AcceptMode, StoreError};
+use hub_types::message::{AcceptedView, BatchInput};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::AcceptedView;
 use super::batch_body::{split_json, split_lines};
 use crate::extract::{Caller, MediaType, Params, idempotency_key, read_body};
 use crate::hub::Hub;
@@ -32,22 +32,6 @@ use crate::v1::admission::{
 
 /// The error for an atomic batch with messages of different transactions.
 const MIXED_TRANSACTIONS: &str = "must belong to the same transaction, all or none of them, to be atomic";
-
-/// Several messages to send.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
-#[schema(example = json!({
-    "messages": [{"target_service": "demo", "message_type": "greeting", "content": {"text": "hello"}}]
-}))]
-pub struct BatchInput {
-    /// The messages; by default at most 1,000 and 16 MiB.
-    #[schema(max_items = 1000)]
-    pub messages: Vec<MessageInput>,
-    /// One for each message, in the same order. With them, the answer is 200 even if messages are refused,
-    /// unless the batch is atomic.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(max_items = 1000)]
-    pub contexts: Option<Vec<MessageContext>>,
-}
 
 /// Send several messages
 ///

@@ -13,18 +13,15 @@ mod waiting;
 
 use std::sync::Arc;
 
-pub use batch::{BatchInput, BatchItem, BatchView};
 pub(super) use filter::{ListQuery, MAX_LIMIT, NAME, READERS, label, list_query, visible_messages};
-pub use hub_types::message::{AttemptView, MessagePage, MessageView, WaitingFor};
+pub use hub_types::message::{AcceptedView, AttemptView, MessageView, WaitingFor};
 pub(super) use read::{authorize_change, conflict, explain_wait, find, no_message, require_visible, show};
 pub(super) use search::{Narrowing, search};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
-pub use view::{CancelledView, HeldView};
 pub(super) use view::{preview_response, search_response};
 pub(super) use waiting::{breaker_blocker, forced_open, service_blocker};
 
-pub use super::admission::AcceptedView;
 use crate::hub::Hub;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {

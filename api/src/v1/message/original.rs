@@ -4,7 +4,7 @@ use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
 use hub_core::message::{Derivation, Message, NewMessage, Record};
 use hub_core::port::{Consistency, KeyUse};
-use hub_types::resend::ResendError;
+use hub_types::message::ResendError;
 
 use super::read::{audited_unless_sender, no_message};
 use crate::extract::Params;

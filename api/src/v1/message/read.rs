@@ -16,13 +16,13 @@ use hub_core::message::{HoldKind, Record, Status};
 use hub_core::port::{CancelOutcome, Consistency, StoreError, is_cacheable};
 use hub_core::time::Timestamp;
 use hub_types::command;
+use hub_types::message::{CancelledView, MessagePage, MessageStatus, MessageView, WaitingFor};
 use uuid::Uuid;
 
 use super::filter::{READERS, list_query};
 use super::search::{FoundMessages, Narrowing, search};
-use super::view::{CancelledView, message_response, search_response};
+use super::view::{message_response, search_response};
 use super::waiting::{HeldBy, explain_expiry, joined_transaction, service_blocker, waiting_for};
-use super::{MessagePage, MessageView, WaitingFor};
 use crate::extract::{Caller, HalfClose, Params, message_id};
 use crate::hub::Hub;
 use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
@@ -32,8 +32,9 @@ use crate::problem::Problem;
 use crate::v1::circuit_breaker::ejected_instances;
 use crate::v1::control::ChangeRequest;
 use crate::v1::held_back_tenants::HeldBackTenants;
-use crate::v1::limited_by::LimitedBy;
+use crate::v1::limited_by::describe_limit;
 use crate::v1::target_reason::load_failed_attempts;
+use hub_types::stats::LimitedBy;
 
 /// How long a message in a final state stays in the shared cache.
 const CACHE_TTL: Duration = Duration::from_secs(60);
@@ -310,7 +311,7 @@ async fn limited_by(hub: &Hub, record: &Record, state: &control::State) -> Optio
     } else {
         hub.stats.bottleneck(target)
     };
-    Some(LimitedBy::new(bottleneck?, state.services.get(target)?))
+    Some(describe_limit(bottleneck?, state.services.get(target)?))
 }
 
 /// What a due message waits for if its tenant is paused or at its limit.
@@ -426,7 +427,7 @@ pub(super) async fn cancel(
         match hub.store_call(deadline, hub.store.cancel(id, deadline)).await? {
             CancelOutcome::Cancelled { may_have_arrived } => {
                 let may_have_arrived = may_have_arrived || hub.view.current().may_have_lost_writes(id);
-                Ok(Json(CancelledView { id, status: Status::Cancelled, may_have_arrived }))
+                Ok(Json(CancelledView { id, status: MessageStatus::Cancelled, may_have_arrived }))
             }
             CancelOutcome::Conflict(Status::Delivering) => Err(delivering_conflict(&hub, id, deadline).await),
             CancelOutcome::Conflict(status) => Err(conflict(id, status, "cancelled")),

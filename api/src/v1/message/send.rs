@@ -14,12 +14,12 @@ use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{MessageContext, MessageInput, NewMessage};
 use hub_core::port::{AcceptMode, Consistency, StoreError};
-use hub_types::message::MessageOutcomeView;
+use hub_types::message::{AcceptedView, MessageOutcomeView};
 use serde::Serialize;
 
 use super::original::OriginalMessage;
 use super::read::{explain_wait, wait_for_end};
-use super::view::EndedView;
+use super::view::outcome_view;
 use crate::extract::{Caller, HalfClose, Params, idempotency_key, read_body};
 use crate::hub::{Hub, record_message_attributes};
 use crate::json;
@@ -29,8 +29,8 @@ use crate::prefix::PREFIX;
 use crate::problem::Problem;
 use crate::trace::Trace;
 use crate::v1::admission::{
-    AcceptedView, Admission, AdmissionResult, CommitScope, DryRun, LookupCache, accept, attach,
-    check_rate_limits, mark_replayed,
+    Admission, AdmissionResult, CommitScope, DryRun, LookupCache, accept, attach, check_rate_limits,
+    mark_replayed,
 };
 use crate::v1::control::ChangeRequest;
 
@@ -253,7 +253,7 @@ async fn reply_response(
         return Err(Problem::new(code::NO_MESSAGE, detail).message_id(accepted.id));
     }
 
-    let has_ended = !accepted.status.is_open() || wait_for_end(hub, accepted.id, long_poll).await;
+    let has_ended = accepted.status.has_ended() || wait_for_end(hub, accepted.id, long_poll).await;
     if !has_ended && !caller.is_still_valid(hub) {
         return Ok(accepted_response(&accepted));
     }
@@ -266,11 +266,11 @@ async fn reply_response(
     let Ok(Some(mut record)) = record else { return Ok(accepted_response(&accepted)) };
 
     if !record.status.is_open() {
-        let view = EndedView::new(caller, &hub.view.current(), &record, accepted.replayed);
+        let view = outcome_view(caller, &hub.view.current(), &record, accepted.replayed);
         return Ok(response(StatusCode::OK, &accepted, &view));
     }
 
-    accepted.status = record.status;
+    accepted.status = record.status.into();
     accepted.error_message = record.error_message.as_deref().map(str::to_owned);
     accepted.target_reason = caller.target_reason(&record);
     if caller.can_read_content(&record)

@@ -12,9 +12,9 @@ use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, Status};
 use hub_core::port::{Consistency, HoldResolution, StoreError};
 use hub_core::transaction::TransactionId;
+use hub_types::message::HeldView;
 
 use super::read::{audited_unless_sender, conflict, find, no_message, read_hold};
-use super::view::HeldView;
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
@@ -121,7 +121,7 @@ async fn apply_decision(
             let may_have_arrived = status == Status::Cancelled
                 && (hub.view.current().may_have_lost_writes(id)
                     || hub.store.may_lack_writes(id, hub.deadline()).await);
-            Ok(Json(HeldView { id, status, may_have_arrived }))
+            Ok(Json(HeldView { id, status: status.into(), may_have_arrived }))
         } else {
             Err(conflict(id, status, description))
         }

@@ -17,7 +17,6 @@ use hub_types::command;
 use hub_types::message::{AttemptView, CopyView, MessageOutcomeView, MessagePage, MessageView, WaitingFor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
-use utoipa::ToSchema;
 
 use super::search::FoundMessages;
 use super::waiting::{correction_command, needs_correction};
@@ -111,28 +110,22 @@ fn copy_view((subscriber, id): (ServiceName, MessageId)) -> CopyView {
     CopyView { target_service: subscriber.to_string(), id }
 }
 
-/// What became of a message, for its sender. The client's type is released, so it cannot get the other
-/// fields.
-#[derive(Serialize)]
-pub(super) struct EndedView {
-    #[serde(flatten)]
-    outcome: MessageOutcomeView,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    target_reason: Option<String>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+/// What became of a message that has ended, for its sender.
+pub(super) fn outcome_view(
+    caller: &Caller,
+    state: &State,
+    record: &Record,
     replayed: bool,
-}
-
-impl EndedView {
-    pub(super) fn new(caller: &Caller, state: &State, record: &Record, replayed: bool) -> Self {
-        let outcome = MessageOutcomeView {
-            id: record.message.id,
-            status: record.status.into(),
-            created_at: record.message.created_at,
-            reply: record.reply(),
-            error_message: error_message(state, record).map(str::to_owned),
-        };
-        Self { outcome, target_reason: caller.target_reason(record), replayed }
+) -> MessageOutcomeView {
+    MessageOutcomeView {
+        id: record.message.id,
+        status: record.status.into(),
+        created_at: record.message.created_at,
+        reply: record.reply(),
+        error_message: error_message(state, record).map(str::to_owned),
+        target_reason: caller.target_reason(record),
+        waiting_for: None,
+        replayed,
     }
 }
 
@@ -141,35 +134,6 @@ impl EndedView {
 struct SearchableMetadata<'a> {
     #[serde(borrow)]
     correlation_id: Option<&'a RawValue>,
-}
-
-/// A message that was cancelled.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct CancelledView {
-    /// Its id.
-    #[schema(value_type = String, format = "uuid")]
-    pub id: MessageId,
-    /// `cancelled`.
-    #[schema(value_type = crate::enums::MessageStatus)]
-    pub status: Status,
-    /// True if the target may have received it in an earlier attempt, whatever it answered. False guarantees
-    /// that it never did, and never will.
-    pub may_have_arrived: bool,
-}
-
-/// A message that its sender confirmed or discarded.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct HeldView {
-    /// Its id.
-    #[schema(value_type = String, format = "uuid")]
-    pub id: MessageId,
-    /// Its current state.
-    #[schema(value_type = crate::enums::MessageStatus)]
-    pub status: Status,
-    /// `true` after a discard if the store has lost writes since the message was accepted: it may have been
-    /// released and delivered.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub may_have_arrived: bool,
 }
 
 /// A JSON answer, with a header for its consistency.

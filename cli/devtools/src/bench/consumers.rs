@@ -78,7 +78,8 @@ pub(super) async fn consume(
     if batch.messages.is_empty() {
         return Ok(0);
     }
-    let acks = AckBatchInput { ids: batch.messages.iter().map(|message| message.id).collect() };
+    let acks =
+        AckBatchInput { ids: batch.messages.iter().map(|message| message.id).collect(), attempts: None };
     let acked =
         post(connection, &Uri::from_static("/api/v1/messages/ack"), json!(acks).to_string().into()).await;
     // An ack whose response is lost may have ended them, too.

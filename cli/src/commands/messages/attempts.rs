@@ -1,33 +1,23 @@
-//! Prints the attempts of a message: what the target answered, or why it did not.
+//! The table of the attempts of a message: what the target answered, or why it did not.
 
 use hub_core::id::NodeId;
 use message_hub_client::AttemptView;
 
-use crate::Failure;
-use crate::output::{self, one_line};
+use crate::output::{ColumnOf, one_line, optional};
 
 /// The longest response of a target in the table, in characters.
 const MAX_RESPONSE_CHARS: usize = 120;
 
-const TITLES: [&str; 8] = ["ATTEMPT", "NODE", "INSTANCE", "STARTED", "MS", "OUTCOME", "HTTP", "ERROR"];
-
-/// Prints a table of the attempts, if there are any.
-pub(super) fn show(attempts: &[AttemptView]) -> Result<(), Failure> {
-    output::nested_table(TITLES, attempts.iter().map(row).collect())
-}
-
-fn row(attempt: &AttemptView) -> Vec<String> {
-    vec![
-        attempt.number.to_string(),
-        if is_consumer(attempt) { "consumer".to_owned() } else { attempt.node.to_string() },
-        attempt.instance.clone().unwrap_or_default(),
-        attempt.started_at.to_string(),
-        attempt.duration_ms.to_string(),
-        attempt.outcome.to_string(),
-        attempt.http_status.map(|status| status.to_string()).unwrap_or_default(),
-        error_text(attempt),
-    ]
-}
+pub(super) const COLUMNS: &[ColumnOf<AttemptView>] = &[
+    ("ATTEMPT", |attempt| attempt.number.to_string()),
+    ("NODE", |attempt| if is_consumer(attempt) { "consumer".to_owned() } else { attempt.node.to_string() }),
+    ("INSTANCE", |attempt| optional(attempt.instance.as_ref())),
+    ("STARTED", |attempt| attempt.started_at.to_string()),
+    ("MS", |attempt| attempt.duration_ms.to_string()),
+    ("OUTCOME", |attempt| attempt.outcome.to_string()),
+    ("HTTP", |attempt| optional(attempt.http_status)),
+    ("ERROR", error_text),
+];
 
 fn is_consumer(attempt: &AttemptView) -> bool {
     NodeId(attempt.node) == NodeId::CONSUMER

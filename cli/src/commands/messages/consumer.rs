@@ -3,12 +3,12 @@
 use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::{MessageId, ServiceName};
-use hub_types::consumer::AttemptAck;
-use message_hub_client::{Call, Client, ExtendInput, NackInput, ReceiveInput};
+use hub_types::consumer::{AckInput, ExtendInput, LeaseView, NackInput, ReceiveInput, ReceivedMessage};
+use message_hub_client::{Call, Client};
 use serde::Serialize;
 
 use crate::arg_parsers::json_text;
-use crate::output::Column;
+use crate::output::{ColumnOf, json_cell, optional};
 use crate::time_args::{seconds_between, wait_seconds};
 use crate::{Failure, Output, completers};
 
@@ -73,16 +73,21 @@ pub(super) struct LeaseArgs {
     attempt: u32,
 }
 
-const RECEIVED: &[Column] = &[
-    ("ID", "/id"),
-    ("ATTEMPT", "/attempt"),
-    ("FROM", "/sender_service"),
-    ("TYPE", "/message_type"),
-    ("LEASE UNTIL", "/lease_until"),
-    ("CONTENT", "/content"),
+const RECEIVED: &[ColumnOf<ReceivedMessage<'static>>] = &[
+    ("ID", |message| message.id.to_string()),
+    ("ATTEMPT", |message| message.attempt.to_string()),
+    ("FROM", |message| message.sender_service.to_string()),
+    ("TYPE", |message| message.message_type.to_string()),
+    ("LEASE UNTIL", |message| message.lease_until.to_string()),
+    ("CONTENT", |message| json_cell(Some(&message.content))),
 ];
-const LEASE: &[Column] =
-    &[("id", "/id"), ("status", "/status"), ("next attempt", "/retry_at"), ("lease until", "/lease_until")];
+
+const LEASE: &[ColumnOf<LeaseView>] = &[
+    ("id", |lease| lease.id.to_string()),
+    ("status", |lease| lease.status.to_string()),
+    ("next attempt", |lease| optional(lease.retry_at)),
+    ("lease until", |lease| optional(lease.lease_until)),
+];
 
 pub(super) async fn run(client: &Client, output: Output, command: Command) -> Result<(), Failure> {
     let response = match command {
@@ -90,22 +95,22 @@ pub(super) async fn run(client: &Client, output: Output, command: Command) -> Re
             let input = ReceiveInput { max, lease_seconds: lease, wait_seconds: wait };
             let call = post(&format!("services/{service}/receive"), &input)?;
             let response = client.send(if wait.is_some() { call.long() } else { call }).await?;
-            return output.page(&response.body, RECEIVED);
+            return output.page_of(&response.body, RECEIVED);
         }
         Command::Ack { id, attempt, reply } => {
             let reply = reply.map(|text| json_text("--reply", &text)).transpose()?;
-            let input = AttemptAck { attempt, reply: reply.as_deref(), reply_dropped: false };
+            let input = AckInput { attempt, reply: reply.as_deref(), reply_dropped: false };
             client.send(post(&format!("messages/{id}/ack"), &input)?).await?
         }
         Command::Nack { lease: LeaseArgs { id, attempt }, delay, reject, reason } => {
-            let input = NackInput { attempt, delay_seconds: delay, reject, reason };
+            let input = NackInput { attempt, delay_seconds: delay, reject, snooze: false, reason };
             client.send(post(&format!("messages/{id}/nack"), &input)?).await?
         }
         Command::Extend { lease: LeaseArgs { id, attempt }, seconds } => {
             client.send(post(&format!("messages/{id}/extend"), &ExtendInput { attempt, seconds })?).await?
         }
     };
-    output.item(&response.body, LEASE)
+    output.item_of(&response.body, LEASE)
 }
 
 fn post(path: &str, input: &impl Serialize) -> Result<Call, Failure> {

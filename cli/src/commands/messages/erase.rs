@@ -1,9 +1,8 @@
 //! `messages erase`: removes the content of messages that have ended.
 
 use hub_core::id::MessageId;
-use hub_core::message::Status;
-use message_hub_client::{Call, Client, JobAction, JobFilter};
-use serde::Deserialize;
+use hub_types::erasure::{ErasureView, SkippedMessageView};
+use message_hub_client::{Call, Client, JobAction, JobFilter, MessageStatus};
 
 use crate::bulk::{self, FilterArgs, JobKind, JobOptions, JobRequest};
 use crate::{Exit, Failure, Output, output};
@@ -34,20 +33,6 @@ pub(super) struct Erase {
     options: JobOptions,
 }
 
-#[derive(Deserialize)]
-struct ErasureReport {
-    erased: Vec<MessageId>,
-    saga_id: Option<String>,
-    skipped: Vec<SkippedMessage>,
-    resends_searched_to: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct SkippedMessage {
-    id: MessageId,
-    status: Status,
-}
-
 impl Erase {
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), Failure> {
         if let Some(id) = self.id {
@@ -76,7 +61,7 @@ pub(crate) async fn erase_one(
     reason: Option<String>,
 ) -> Result<(), Failure> {
     let response = client.send(Call::delete(format!("{path}/content")).reason(reason)).await?;
-    let ErasureReport { erased, saga_id, skipped, resends_searched_to } = response.json()?;
+    let ErasureView { erased, saga_id, skipped, resends_searched_to } = response.json()?;
 
     if output.is_table() {
         let saga = saga_id.map(|id| format!("the saga {id} and ")).unwrap_or_default();
@@ -90,13 +75,13 @@ pub(crate) async fn erase_one(
             "the search for resends has stopped at {time}: if there are later ones, erase them by their ids, or with a filter"
         ));
     }
-    for SkippedMessage { id, status } in &skipped {
+    for SkippedMessageView { id, status } in &skipped {
         let cure = match status {
-            Status::DeadLetter => "Replay or discard it, and repeat this command",
-            _ if status.is_final() => "Repeat this command once its resends have ended",
+            MessageStatus::DeadLetter => "Replay or discard it, and repeat this command",
+            _ if status.has_ended() => "Repeat this command once its resends have ended",
             _ => "Repeat this command once it has ended",
         };
-        output::note(&format!("left out: {id} is {}. {cure}", status.into_str()));
+        output::note(&format!("left out: {id} is {status}. {cure}"));
     }
     if skipped.is_empty() { Ok(()) } else { Err(Failure::Reported(Exit::Partial)) }
 }

@@ -6,15 +6,18 @@ use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::time::Timestamp;
-use message_hub_client::{AcceptedView, Answer, Call, Client, JobAction, JobFilter, MessageView, push_query};
+use hub_types::message::{AcceptedView, CancelledView, HeldView, MessageView};
+use message_hub_client::{Answer, Call, Client, JobAction, JobFilter, push_query};
+use serde::de::DeserializeOwned;
 
 use crate::args::ClientArgs;
 use crate::bulk::{self, FilterArgs, JobKind, JobOptions, JobRequest, Jobs};
-use crate::output::Column;
+use crate::output::{ColumnOf, optional, print_item_of, print_list_of};
 use crate::{Failure, Output, completers, note, pages, time_args, unregistered};
 
 mod attempts;
 mod batches;
+pub(crate) mod columns;
 mod consumer;
 mod erase;
 mod feed;
@@ -27,9 +30,24 @@ mod watch;
 
 pub(crate) use erase::erase_one;
 
-/// What a cancel, a confirm or a discard shows.
-const OUTCOME_COLUMNS: [Column; 3] =
-    [("id", "/id"), ("status", "/status"), ("may have arrived", "/may_have_arrived")];
+const ACCEPTED: &[ColumnOf<AcceptedView>] = &[
+    ("id", |message| message.id.to_string()),
+    // How a deleted message has ended is unknown.
+    ("status", |message| optional((!message.deleted).then_some(&message.status))),
+    ("created", |message| message.created_at.to_string()),
+];
+
+const CANCELLED: &[ColumnOf<CancelledView>] = &[
+    ("id", |message| message.id.to_string()),
+    ("status", |message| message.status.to_string()),
+    ("may have arrived", |message| message.may_have_arrived.to_string()),
+];
+
+const HELD: &[ColumnOf<HeldView>] = &[
+    ("id", |message| message.id.to_string()),
+    ("status", |message| message.status.to_string()),
+    ("may have arrived", |message| optional(message.may_have_arrived.then_some(true))),
+];
 
 /// Send, receive, look up, list and cancel messages.
 #[derive(Debug, clap::Args)]
@@ -102,7 +120,7 @@ impl Cancel {
     async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
         if let Some(id) = self.id {
             let response = client.send(Call::delete(format!("/api/v1/messages/{id}"))).await?;
-            return output.item(&response.body, &OUTCOME_COLUMNS);
+            return output.item_of(&response.body, CANCELLED);
         }
         let filter = JobFilter { status: self.status.clone(), ..self.choice.to_filter(JobKind::Messages) };
         let options = &self.options;
@@ -202,63 +220,15 @@ impl PageArgs {
     }
 
     /// Shows this page of a list that the hub may have to search for, and returns how many items it has.
-    pub(crate) async fn show_search(
+    pub(crate) async fn show_search<T: DeserializeOwned>(
         &self,
         client: &Client,
         output: Output,
-        list: (&str, &[Column]),
+        list: (&str, &[ColumnOf<T>]),
     ) -> Result<usize, Failure> {
-        pages::show_search(client, output, list, self.limit.into(), self.cursor.as_deref()).await
+        pages::show_search_of(client, output, list, self.limit.into(), self.cursor.as_deref()).await
     }
 }
-
-const LIST: &[Column] = &[
-    ("ID", "/id"),
-    ("FROM", "/sender_service"),
-    ("TO", "/target_service"),
-    ("TYPE", "/message_type"),
-    ("STATUS", "/status"),
-    ("RETRIES", "/retry_count"),
-    ("CREATED", "/created_at"),
-];
-
-/// The lines of one message.
-const ITEM: &[Column] = &[
-    ("id", "/id"),
-    ("status", "/status"),
-    ("from", "/sender_service"),
-    ("to", "/target_service"),
-    ("type", "/message_type"),
-    ("content", "/content"),
-    ("metadata", "/metadata"),
-    ("erased", "/erased_at"),
-    ("topic", "/topic"),
-    ("publication", "/publication_id"),
-    ("saga", "/saga/id"),
-    ("step", "/saga/step"),
-    ("phase", "/saga/phase"),
-    ("schedule", "/schedule/name"),
-    ("scheduled for", "/schedule/scheduled_at"),
-    ("ordering key", "/ordering_key"),
-    ("tenant", "/tenant"),
-    ("trace id", "/trace_id"),
-    ("priority", "/priority"),
-    ("retries", "/retry_count"),
-    ("created", "/created_at"),
-    ("deliver at", "/deliver_at"),
-    ("expires", "/expires_at"),
-    ("next attempt", "/retry_at"),
-    ("why", "/waiting_for/explanation"),
-    ("until", "/waiting_for/until"),
-    ("what helps", "/waiting_for/action"),
-    ("processed", "/processed_at"),
-    ("reason", "/reason"),
-    ("dead since", "/dead_at"),
-    ("error", "/error_message"),
-    ("target's reason", "/target_reason"),
-    ("reply status", "/reply/status"),
-    ("reply", "/reply/body"),
-];
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.client.client()?;
@@ -292,14 +262,13 @@ pub(crate) fn with_wait(mut call: Call, seconds: Option<u32>) -> Call {
 
 /// Shows a message that was just accepted, and how to see what becomes of it.
 fn show_accepted(output: Output, response: &Answer) -> Result<(), Failure> {
-    if crate::output::parse(&response.body)?.get("deleted").is_some() {
+    let AcceptedView { id, deleted, .. } = response.json()?;
+    if deleted {
         note("the message has ended since, and is deleted");
-        return output.item(&response.body, &[("id", "/id"), ("created", "/created_at")]);
     }
 
-    output.item(&response.body, &[("id", "/id"), ("status", "/status"), ("created", "/created_at")])?;
-    if output.is_table() {
-        let AcceptedView { id, .. } = response.json()?;
+    output.item_of(&response.body, ACCEPTED)?;
+    if output.is_table() && !deleted {
         note(&format!("to see what becomes of it: message-hub messages get {id}"));
     }
     Ok(())
@@ -308,7 +277,7 @@ fn show_accepted(output: Output, response: &Answer) -> Result<(), Failure> {
 /// Ends the wait of a held message.
 async fn resolve_held(client: &Client, output: Output, id: MessageId, how: &str) -> Result<(), Failure> {
     let response = client.send(Call::post(format!("/api/v1/messages/{id}/{how}"))).await?;
-    output.item(&response.body, &OUTCOME_COLUMNS)
+    output.item_of(&response.body, HELD)
 }
 
 /// Shows a message with its attempts. The JSON formats print the node's own text, with all that a newer node
@@ -318,16 +287,16 @@ pub(crate) fn show(output: Output, response: &Answer) -> Result<(), Failure> {
         return output.raw(&response.body);
     }
     let message: MessageView<'_> = response.json()?;
-    output.item(&response.body, ITEM)?;
-    output.nested_list(&response.body, "/copies", &[("SUBSCRIBER", "/target_service"), ("COPY", "/id")])?;
+    print_item_of(&message, columns::ITEM)?;
+    print_list_of(message.copies.as_deref().unwrap_or_default(), columns::COPIES)?;
     if message.copies.as_ref().is_some_and(Vec::is_empty) {
         note("no subscription matched, so nobody got a copy");
     }
-    attempts::show(message.attempts.as_deref().unwrap_or_default())
+    print_list_of(message.attempts.as_deref().unwrap_or_default(), attempts::COLUMNS)
 }
 
 async fn show_list(client: &Client, output: Output, list: &List) -> Result<(), Failure> {
-    let count = list.page.show_search(client, output, (&list_path(list), LIST)).await?;
+    let count = list.page.show_search(client, output, (&list_path(list), columns::LIST)).await?;
 
     if let Some(target) = list.filter.target.as_ref().filter(|_| count == 0) {
         unregistered::check(client, target).await;

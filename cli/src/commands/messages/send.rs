@@ -14,6 +14,7 @@ use super::{batches, show_accepted, with_wait};
 use crate::arg_parsers::json_text;
 use crate::commands::dev::discovery;
 use crate::commands::token;
+use crate::output::{ColumnOf, json_cell, optional};
 use crate::{Exit, Failure, Output, completers, output, time_args, unregistered};
 
 /// Send a message, or all messages of a file.
@@ -99,6 +100,16 @@ and columns such as content.name make an object of texts.\n\nIf it stops halfway
 24 hours: no message is sent twice. To send a file again on purpose, choose a new --idempotency-key. Exit code 6 if some \
 messages were refused, or skipped because equal ones were sent before.";
 
+const OUTCOME: &[ColumnOf<MessageOutcomeView>] = &[
+    ("id", |outcome| outcome.id.to_string()),
+    ("status", |outcome| outcome.status.to_string()),
+    ("why", |outcome| optional(outcome.waiting_for.as_ref().map(|wait| &wait.explanation))),
+    ("error", |outcome| optional(outcome.error_message.as_ref())),
+    ("target's reason", |outcome| optional(outcome.target_reason.as_ref())),
+    ("reply status", |outcome| optional(outcome.reply.as_ref().map(|reply| reply.status))),
+    ("reply", |outcome| json_cell(outcome.reply.as_ref().and_then(|reply| reply.body.as_deref()))),
+];
+
 pub(super) async fn run(
     client: &Client,
     output: Output,
@@ -129,16 +140,7 @@ pub(super) async fn run(
 
 /// Shows what became of a message during the wait.
 fn show_outcome(output: Output, response: &Answer) -> Result<(), Failure> {
-    let columns = [
-        ("id", "/id"),
-        ("status", "/status"),
-        ("why", "/waiting_for/explanation"),
-        ("error", "/error_message"),
-        ("target's reason", "/target_reason"),
-        ("reply status", "/reply/status"),
-        ("reply", "/reply/body"),
-    ];
-    output.item(&response.body, &columns)?;
+    output.item_of(&response.body, OUTCOME)?;
     let MessageOutcomeView { id, status, .. } = response.json()?;
     if response.status == 202 {
         output::note(&format!(

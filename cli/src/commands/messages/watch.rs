@@ -8,13 +8,12 @@ use futures::{StreamExt as _, stream};
 use hub_core::backoff::Backoff;
 use hub_core::id::MessageId;
 use hub_core::time::Timestamp;
-use message_hub_client::{Call, Client, Error, MessageStatus, MessageView, push_query, source};
-use serde::Deserialize;
+use message_hub_client::{Call, Client, Error, MessageStatus, MessageView, source};
 use serde_json::value::RawValue;
 
 use super::Filter;
 use crate::watch::{Outage, is_transient};
-use crate::{Exit, Failure, Output, output, time_args};
+use crate::{Exit, Failure, Output, output, pages, time_args};
 
 /// The shortest and the longest interval between two polls.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,7 +23,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(4);
 const IDLE_FACTOR: u32 = 4;
 /// Messages in the first page of a list and in each further one, and the most pages in one poll.
 const FIRST_PAGE_SIZE: usize = 50;
-const PAGE_SIZE: &str = "500";
+const PAGE_SIZE: usize = 500;
 const MAX_PAGES: usize = 5;
 /// How many messages are looked up by id in one poll, and at a time.
 const MAX_LOOKUPS: usize = 1_000;
@@ -47,14 +46,6 @@ pub(super) struct Watch {
     id: Option<MessageId>,
     #[command(flatten)]
     filter: Filter,
-}
-
-/// A page whose messages keep the node's text, which the JSON formats print.
-#[derive(Deserialize)]
-struct RawPage {
-    items: Vec<Box<RawValue>>,
-    #[serde(default)]
-    next_cursor: Option<String>,
 }
 
 /// What is compared to find out whether a message has changed.
@@ -144,16 +135,17 @@ impl ChangeTracker {
         until: Option<MessageId>,
     ) -> Result<Polled, Error> {
         let mut polled = Polled::new();
-        let mut path = filter.path();
-        push_query(&mut path, "limit", &FIRST_PAGE_SIZE.to_string());
+        let path = filter.path();
+        let mut cursor = None;
         for _ in 0..MAX_PAGES {
-            let page: RawPage = client.send(Call::get(path)).await?.json()?;
+            let limit = if cursor.is_none() { FIRST_PAGE_SIZE } else { PAGE_SIZE };
+            let page = pages::read_page(client, &path, limit, cursor.as_deref()).await?;
             page.items.into_iter().try_for_each(|item| insert(&mut polled, item))?;
             let is_enough = polled.keys().next().is_some_and(|oldest| Some(*oldest) <= until);
-            let Some(cursor) = page.next_cursor.filter(|_| !is_enough) else { return Ok(polled) };
-            path = filter.path();
-            push_query(&mut path, "limit", PAGE_SIZE);
-            push_query(&mut path, "cursor", &cursor);
+            cursor = page.next_cursor;
+            if is_enough || cursor.is_none() {
+                return Ok(polled);
+            }
         }
         if !std::mem::replace(&mut self.has_warned, true) {
             output::note(
@@ -262,7 +254,7 @@ async fn fetch_message(client: &Client, id: MessageId) -> Result<Box<RawValue>, 
 }
 
 fn parse(item: &RawValue) -> Result<MessageView<'static>, Error> {
-    serde_json::from_str(item.get()).map_err(|source| Error::Answer { source })
+    output::deserialize(item.get().as_bytes())
 }
 
 /// When a message reached its state, if it says so. One that was shown before may be `pending` again after a

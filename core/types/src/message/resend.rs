@@ -5,10 +5,8 @@ use std::sync::Arc;
 
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::hold;
+use super::{MessageInput, MessageView, hold};
 use crate::id::{MessageId, SagaId};
-use crate::message::MessageView;
-use crate::message_input::MessageInput;
 
 /// The metadata entry that names the original of a resent message.
 pub const RESENT_FROM: &str = "resent_from";
@@ -146,7 +144,7 @@ fn with_origin(metadata: Option<&RawValue>, origin: MessageId) -> Result<Arc<str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::tests::DEAD_LETTER;
+    use crate::message::view::tests::DEAD_LETTER;
 
     const HEAD: &str =
         r#""sender_service":"shop","target_service":"stock","message_type":"order \"placed\"""#;

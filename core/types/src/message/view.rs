@@ -9,8 +9,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use serde_with::skip_serializing_none;
-use strum::{AsRefStr, Display};
 
+use super::MessageStatus;
 use crate::id::MessageId;
 use crate::origin::{SagaOrigin, ScheduleOrigin};
 use crate::time::Timestamp;
@@ -113,11 +113,9 @@ impl MessageView<'_> {
     /// Whether the message is still to be delivered.
     #[must_use]
     pub const fn is_open(&self) -> bool {
-        use MessageStatus as S;
-        match self.status {
-            S::Held | S::Pending | S::Delivering | S::Retrying => true,
-            S::Delivered | S::Cancelled | S::Expired | S::DeadLetter | S::Discarded => false,
-            S::Unknown(_) => self.processed_at.is_none(),
+        match &self.status {
+            MessageStatus::Unknown(_) => self.processed_at.is_none(),
+            status => !status.has_ended(),
         }
     }
 
@@ -125,43 +123,6 @@ impl MessageView<'_> {
     #[must_use]
     pub fn last_attempt(&self) -> Option<&AttemptView> {
         self.attempts.as_ref()?.last()
-    }
-}
-
-/// The state of a message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, AsRefStr, Display)]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
-pub enum MessageStatus {
-    /// Waits for the decision of its transaction, or of its sender.
-    Held,
-    /// Waits for its first attempt, or to become due.
-    Pending,
-    /// A node is delivering it.
-    Delivering,
-    /// At least one attempt failed; another follows.
-    Retrying,
-    /// The target accepted it.
-    Delivered,
-    /// Cancelled before it was delivered.
-    Cancelled,
-    /// Its `expires_at` passed first.
-    Expired,
-    /// Given up; can be replayed or discarded.
-    DeadLetter,
-    /// A dead letter that an operator discarded.
-    Discarded,
-    /// A state that only a newer node knows.
-    #[serde(untagged)]
-    #[strum(transparent)]
-    Unknown(String),
-}
-
-impl MessageStatus {
-    /// Its name in JSON.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        self.as_ref()
     }
 }
 
@@ -225,25 +186,6 @@ pub struct CopyView {
     pub id: MessageId,
 }
 
-/// What became of a message while its sender waited.
-#[skip_serializing_none]
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct MessageOutcomeView {
-    /// Its id.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
-    pub id: MessageId,
-    /// Its state.
-    #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::MessageStatus))]
-    pub status: MessageStatus,
-    /// When it was accepted.
-    pub created_at: Timestamp,
-    /// The target's response, if it has accepted or rejected the message.
-    pub reply: Option<ReplyView>,
-    /// Why it was not delivered.
-    pub error_message: Option<String>,
-}
-
 /// What a message waits for.
 #[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -298,23 +240,6 @@ pub struct MessagePage<'a> {
     /// this time. It goes on at `next_cursor`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub searched_to: Option<Timestamp>,
-}
-
-/// A message that was accepted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct AcceptedView {
-    /// Its id.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
-    pub id: MessageId,
-    /// Its state: `pending` or `held` for a new message, and the present one for a repeat.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, example = "pending"))]
-    pub status: MessageStatus,
-    /// When it was accepted.
-    pub created_at: Timestamp,
-    /// True when an earlier request with the same key had sent it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub replayed: bool,
 }
 
 #[cfg(test)]

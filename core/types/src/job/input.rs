@@ -1,6 +1,6 @@
 //! The request that begins a job for many messages.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use crate::enums::{JobAction, OutOfOrder};
@@ -37,7 +37,7 @@ pub struct JobInput {
 
 /// Which messages: those that meet all conditions.
 #[skip_serializing_none]
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct JobFilter {
     /// For this target. To erase, a topic stands for its publications and their copies.
@@ -77,7 +77,7 @@ pub struct JobFilter {
     /// Not for dead letters: accepted before this time.
     pub created_before: Option<Timestamp>,
     /// One of these messages; at most 1,000.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Vec<String>>, max_items = 1_000))]
     pub ids: Vec<MessageId>,
     /// Only to erase: with this `metadata.correlation_id`. An erasure takes no `status`, `error_contains`,

@@ -10,23 +10,21 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
 pub(crate) use groups::exact_cause;
-pub use groups::{DeadLetterFilter, DeadLetterGroup, DeadLetterGroups};
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::job::Action;
 use hub_core::message::{Filter, Record, Status};
 use hub_core::port::{Consistency, DeadLetterOutcome};
 use hub_types::command;
-use serde::Serialize;
-use utoipa::ToSchema;
+use hub_types::dead_letter::DeadLetterView;
+use hub_types::message::{MessagePage, MessageView};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::access::require_access;
 use super::control::ChangeRequest;
 use super::message::{
-    MessagePage, MessageView, Narrowing, READERS, authorize_change, conflict, find, list_query, search,
-    search_response, show,
+    Narrowing, READERS, authorize_change, conflict, find, list_query, search, search_response, show,
 };
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
@@ -40,17 +38,6 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .routes(routes!(get))
         .routes(routes!(discard))
         .routes(routes!(replay))
-}
-
-/// A dead letter that was sent again or discarded.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct DeadLetterView {
-    /// The message's id.
-    #[schema(value_type = String, format = "uuid")]
-    pub id: MessageId,
-    /// Its state now: `pending` or `discarded`.
-    #[schema(value_type = crate::enums::MessageStatus)]
-    pub status: Status,
 }
 
 /// List dead letters
@@ -217,7 +204,7 @@ fn outcome_response(
     match outcome {
         DeadLetterOutcome::Done(status) => {
             change.log_change();
-            Ok(Json(DeadLetterView { id, status }))
+            Ok(Json(DeadLetterView { id, status: status.into() }))
         }
         DeadLetterOutcome::Conflict(status) => Err(conflict(id, status, what)),
         DeadLetterOutcome::Expired => {

@@ -1,4 +1,4 @@
-//! The request that sends a message. The hub parses into this type, and the OpenAPI document describes it:
+//! The requests that send messages. The hub parses into these types, and the OpenAPI document describes them:
 //! the doc comments are that description.
 //!
 //! A value may be invalid, so that the hub can report all mistakes of a request at once. That is why required
@@ -17,7 +17,7 @@ use crate::time::Timestamp;
 
 /// What the headers say for a single message, for one message of a batch. Each field defaults to the
 /// request's header. A repeat may have another trace and correlation id; invalid ones are ignored.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct MessageContext {
@@ -126,6 +126,23 @@ pub struct CheckInput {
     /// Appended to the sender's URL.
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 1024, pattern = "^/"))]
     pub path: String,
+}
+
+/// Several messages to send.
+#[derive(Clone, Debug, Default, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(example = json!({
+    "messages": [{"target_service": "demo", "message_type": "greeting", "content": {"text": "hello"}}]
+})))]
+pub struct BatchInput {
+    /// The messages; by default at most 1,000 and 16 MiB.
+    #[cfg_attr(feature = "openapi", schema(max_items = 1000))]
+    pub messages: Vec<MessageInput>,
+    /// One for each message, in the same order. With them, the answer is 200 even if messages are refused,
+    /// unless the batch is atomic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(max_items = 1000))]
+    pub contexts: Option<Vec<MessageContext>>,
 }
 
 /// Writes JSON text as it is, not as a string.
