@@ -66,7 +66,8 @@ fn classify(peer: &str, error: hub_raft::JoinError) -> JoinError {
     use hub_raft::JoinError as E;
     let coded = |code, what: &str| CodedError::new(code, format!("{peer}: {what}"));
     match error {
-        E::Unavailable(reason) => JoinError::Unavailable(reason),
+        E::Unavailable(reason) | E::Certificate(reason) => JoinError::Unavailable(reason),
+        timeout @ E::HandshakeTimeout => JoinError::Unavailable(timeout.to_string()),
         E::WrongKey => JoinError::Rejected(coded(code::CLUSTER_KEY, "the node has a different CLUSTER_KEY")),
         http @ E::Http => JoinError::Rejected(coded(code::NOT_REACHABLE, &http.to_string())),
         E::OtherCluster => JoinError::Rejected(coded(

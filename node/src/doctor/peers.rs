@@ -40,6 +40,10 @@ pub(super) async fn diagnose(config: &Config) -> Vec<Finding> {
 }
 
 fn finding(peer: &str, response: Result<ProbedNode, JoinError>) -> Finding {
+    let not_reached = |error: JoinError, cure: &'static str| {
+        Finding::degraded(PART, format!("{peer} cannot be reached: {error}"), cure)
+    };
+
     match response.map(|seen| seen.cluster) {
         Ok(Some(cluster)) => Finding::ok(PART, format!("{peer} is a node of cluster {cluster:032x}")),
         Ok(None) => Finding::ok(PART, format!("{peer} is waiting for a cluster")),
@@ -49,14 +53,13 @@ fn finding(peer: &str, response: Result<ProbedNode, JoinError>) -> Finding {
         Err(error @ JoinError::Http) => {
             Finding::failing(PART, code::NOT_REACHABLE, format!("{peer}: {error}"))
         }
-        Err(JoinError::Unavailable(reason)) => {
-            let cure = if reason.contains("certificate") {
-                "replace the certificate; `message-hub certs` makes one"
-            } else {
-                "start it, or check the address and the network (the node that you are about to start need not answer)"
-            };
-            Finding::degraded(PART, format!("{peer} cannot be reached: {reason}"), cure)
+        Err(error @ JoinError::Certificate(_)) => {
+            not_reached(error, "replace the certificate; `message-hub certs` makes one")
         }
+        Err(error @ (JoinError::Unavailable(_) | JoinError::HandshakeTimeout)) => not_reached(
+            error,
+            "start it, or check the address and the network (the node that you are about to start need not answer)",
+        ),
         Err(error) => Finding::failing(PART, code::OTHER_CLUSTER, format!("{peer}: {error}")),
     }
 }

@@ -13,7 +13,7 @@ use hub_core::id::NodeId;
 use hub_core::port::{Check, CheckStatus};
 use hub_node_workers::control_port::StoreChecks;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_raft::{ControlGroup, HandshakeError, JoinClient, JoinError, ProbedNode, Transport};
+use hub_raft::{ControlGroup, JoinClient, JoinError, ProbedNode, Transport};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tracing::warn;
@@ -150,8 +150,7 @@ async fn probe(joiner: &JoinClient, peer: &str, cluster: u128) -> Option<Foreign
         Ok(ProbedNode { cluster: Some(found), generation, .. }) if found != cluster => {
             Some(ForeignNode::OtherCluster(generation))
         }
-        Ok(_) => None,
-        Err(error) if error == JoinError::from(HandshakeError::Timeout) => None,
+        Ok(_) | Err(JoinError::HandshakeTimeout) => None,
         Err(error) => {
             let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(peer)).await;
             matches!(connected, Ok(Ok(_))).then(|| ForeignNode::Rejects(error.to_string()))

@@ -69,6 +69,12 @@ pub enum JoinError {
     /// No node answers, or there is no leader: try again.
     #[error("{0}")]
     Unavailable(String),
+    /// The connection or its handshake took too long, as with a node that is paused: try again.
+    #[error("{}", HandshakeError::Timeout)]
+    HandshakeTimeout,
+    /// One side rejects the other's certificate. It may be replaced at any time: try again.
+    #[error("{0}")]
+    Certificate(String),
     /// The two sides have different keys.
     #[error("the other side does not have this cluster's key")]
     WrongKey,
@@ -119,6 +125,8 @@ impl From<HandshakeError> for JoinError {
             HandshakeError::Refused(Refusal::IdentityTaken) => Self::IdentityTaken,
             HandshakeError::Refused(Refusal::Removed) => Self::Removed,
             HandshakeError::Refused(Refusal::OldGeneration) => Self::OldGeneration,
+            HandshakeError::Timeout => Self::HandshakeTimeout,
+            HandshakeError::Certificate(reason) => Self::Certificate(reason),
             error => Self::Unavailable(chain(&error)),
         }
     }

@@ -64,10 +64,12 @@ impl PeerTlsState {
     pub(super) fn record_failure(&self, node: NodeId, error: &HandshakeError, now: Instant) {
         self.plain.lock().remove(&node);
         match error {
-            HandshakeError::Tls(reason) => self.failures.lock().insert(node, reason.clone()),
+            HandshakeError::Certificate(reason) | HandshakeError::Tls(reason) => {
+                self.failures.lock().insert(node, reason.clone())
+            }
             _ => self.failures.lock().remove(&node),
         };
-        if !matches!(error, HandshakeError::Tls(_) | HandshakeError::NoTls) {
+        if !matches!(error, HandshakeError::Certificate(_) | HandshakeError::Tls(_) | HandshakeError::NoTls) {
             return;
         }
         match self.log_limiter.should_log(node, now) {

@@ -134,7 +134,10 @@ pub enum HandshakeError {
     /// The connection failed before the other side answered.
     #[error("the connection failed")]
     Io(#[source] std::io::Error),
-    /// The two sides do not agree on how to encrypt, or reject each other's certificates.
+    /// One side rejects the other's certificate.
+    #[error("{0}")]
+    Certificate(String),
+    /// The two sides do not agree on how to encrypt.
     #[error("{0}")]
     Tls(String),
     /// The other side ended the connection when this one started TLS.
@@ -151,7 +154,11 @@ pub enum HandshakeError {
 
 impl From<std::io::Error> for HandshakeError {
     fn from(error: std::io::Error) -> Self {
-        hub_tls::explain(&error).map_or(Self::Io(error), Self::Tls)
+        match hub_tls::explain(&error) {
+            Some(reason) if hub_tls::is_certificate_fault(&error) => Self::Certificate(reason),
+            Some(reason) => Self::Tls(reason),
+            None => Self::Io(error),
+        }
     }
 }
 

@@ -127,7 +127,7 @@ async fn try_join(join_client: &JoinClient, card: &JoinRequest, peers: &[String]
         match join_client.join(peer, card, Duration::from_secs(10)).await {
             Ok(joined) => return Some(joined),
             // Right after a stop the others may still see the old connections.
-            Err(JoinError::Unavailable(_) | JoinError::IdentityTaken) => {}
+            Err(JoinError::Unavailable(_) | JoinError::HandshakeTimeout | JoinError::IdentityTaken) => {}
             Err(error) => panic!("not admitted: {error}"),
         }
     }

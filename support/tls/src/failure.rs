@@ -16,6 +16,15 @@ pub fn is_silent_close(error: &io::Error) -> bool {
     rustls_error(error).is_none() && ended.contains(&error.kind())
 }
 
+/// Whether the connection failed because one side does not accept the other's certificate.
+#[must_use]
+pub fn is_certificate_fault(error: &io::Error) -> bool {
+    rustls_error(error).is_some_and(|error| {
+        matches!(error, Error::InvalidCertificate(_) | Error::NoCertificatesPresented)
+            || own_certificate_problem(error).is_some()
+    })
+}
+
 /// Why a certificate is refused; `None` for any other error.
 pub(super) const fn certificate_problem(error: &Error) -> Option<&'static str> {
     Some(match error {
@@ -36,6 +45,22 @@ pub(super) const fn certificate_problem(error: &Error) -> Option<&'static str> {
     })
 }
 
+/// Why the peer refuses this node's certificate; `None` for any other error.
+const fn own_certificate_problem(error: &Error) -> Option<&'static str> {
+    let Error::AlertReceived(alert) = error else { return None };
+    Some(match alert {
+        AlertDescription::UnknownCA | AlertDescription::DecryptError => {
+            "was not issued by an authority that the peer trusts"
+        }
+        AlertDescription::CertificateExpired => "has expired, or is not valid yet",
+        AlertDescription::BadCertificate
+        | AlertDescription::UnsupportedCertificate
+        | AlertDescription::CertificateUnknown => "is not suitable",
+        AlertDescription::CertificateRequired => "is missing",
+        _ => return None,
+    })
+}
+
 /// What is wrong with either certificate, if that is why the connection failed.
 #[must_use]
 pub fn explain(error: &io::Error) -> Option<String> {
@@ -43,21 +68,9 @@ pub fn explain(error: &io::Error) -> Option<String> {
     if let Some(problem) = certificate_problem(error) {
         return Some(format!("the peer's certificate {problem}"));
     }
-    let ours = |what: &str| format!("the peer rejects this node's certificate: it {what}");
-    Some(match error {
-        Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
-            ours("was not issued by an authority that the peer trusts")
-        }
-        Error::AlertReceived(AlertDescription::CertificateExpired) => {
-            ours("has expired, or is not valid yet")
-        }
-        Error::AlertReceived(
-            AlertDescription::BadCertificate
-            | AlertDescription::UnsupportedCertificate
-            | AlertDescription::CertificateUnknown,
-        ) => ours("is not suitable"),
-        Error::AlertReceived(AlertDescription::CertificateRequired) => ours("is missing"),
-        error => format!("the TLS handshake failed: {error}"),
+    Some(match own_certificate_problem(error) {
+        Some(problem) => format!("the peer rejects this node's certificate: it {problem}"),
+        None => format!("the TLS handshake failed: {error}"),
     })
 }
 
@@ -132,6 +145,15 @@ mod tests {
         ] {
             assert!(!is_silent_close(&other), "{other}");
         }
+    }
+
+    #[test]
+    fn a_fault_of_either_certificate_differs_from_other_failures_of_tls() {
+        let is_fault = |error: Error| is_certificate_fault(&io::Error::new(ErrorKind::InvalidData, error));
+        assert!(is_fault(Error::InvalidCertificate(CertificateError::BadEncoding)));
+        assert!(is_fault(Error::AlertReceived(AlertDescription::UnknownCA)));
+        assert!(!is_fault(Error::AlertReceived(AlertDescription::ProtocolVersion)));
+        assert!(!is_certificate_fault(&ErrorKind::UnexpectedEof.into()));
     }
 
     #[test]

@@ -13,7 +13,7 @@ mod trust;
 
 pub use client_certificate::ClientCertificate;
 pub use configs::PortKind;
-pub use failure::{certificate_hint, explain, is_silent_close};
+pub use failure::{certificate_hint, explain, is_certificate_fault, is_silent_close};
 pub use files::{Cause, FileError, Files};
 pub use mode::{Mode, WireProtocol};
 pub use pem::{PemError, authorities, certificates, private_key, private_key_pem};
