@@ -32,7 +32,6 @@ pub struct BankState {
 /// A bank, running or not.
 #[derive(Debug)]
 pub struct Bank {
-    /// The service's name.
     pub name: String,
     folder: PathBuf,
     database: String,
@@ -127,7 +126,6 @@ impl Bank {
         Ok(kill_process(Pid::from_raw(pid.try_into()?).context("a process has a number")?, signal)?)
     }
 
-    /// Its base URL.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }

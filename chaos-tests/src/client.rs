@@ -25,7 +25,6 @@ const SCOPES: &str = "messages:send messages:receive messages:read messages:admi
 /// An answer of a node.
 #[derive(Clone, Debug)]
 pub struct ApiResponse {
-    /// HTTP status.
     pub status: u16,
     /// The JSON body. Any other body becomes a JSON string.
     pub body: Value,
@@ -92,7 +91,6 @@ impl Client {
         })
     }
 
-    /// Its access token.
     pub fn token(&self) -> &str {
         &self.token
     }

@@ -21,9 +21,7 @@ pub const READY_TIMEOUT: Duration = Duration::from_secs(90);
 pub struct ClusterView {
     /// The node that answered.
     pub node_id: u64,
-    /// Its groups.
     pub groups: Groups,
-    /// All nodes.
     pub nodes: Vec<Member>,
 }
 
@@ -55,7 +53,6 @@ impl Groups {
 pub struct Group {
     /// The leader, if known.
     pub leader: Option<u64>,
-    /// The current term.
     #[serde(default)]
     pub term: u64,
     /// Index of the last log entry.
@@ -66,7 +63,6 @@ pub struct Group {
     pub purged_index: u64,
     /// Index of its last snapshot or checkpoint.
     pub snapshot_index: u64,
-    /// The voters.
     pub voters: Vec<u64>,
     /// On the leader: the followers that are behind.
     #[serde(default)]
@@ -85,7 +81,6 @@ pub struct CatchUp {
 /// A node of the cluster.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Member {
-    /// Its id.
     pub id: u64,
     /// Base URL of its REST interface.
     pub rest_url: String,

@@ -86,12 +86,10 @@ impl Node {
         self.number
     }
 
-    /// Its disk.
     pub fn disk(&self) -> &Disk {
         &self.disk
     }
 
-    /// Its data folder.
     pub fn data(&self) -> PathBuf {
         self.disk.root().join("data")
     }

@@ -15,7 +15,6 @@ const SECTOR_SIZE: usize = 512;
 /// What happens to bytes that were written but not synced.
 #[derive(Clone, Copy, Debug)]
 pub enum Unsynced {
-    /// All of them are lost.
     Lost,
     /// Each changed sector, and each file's new length, is randomly kept or lost: the disk wrote some of
     /// them, in its own order.

@@ -17,7 +17,6 @@ pub enum ServerSet {
 /// The servers of one test, in their own containers. Drop them inside the runtime.
 #[derive(Debug)]
 pub struct Servers {
-    /// The store.
     pub postgres: Server,
     rabbitmq: Option<Server>,
     redis: Option<Server>,

@@ -55,7 +55,6 @@ pub(crate) const OWN_ADDRESS: &str = "OWN_ADDRESS";
 const SOURCES: [&str; 3] =
     [include_str!("../shim/powercut.c"), include_str!("../shim/clock.c"), include_str!("../shim/way.c")];
 
-/// The compiler's options.
 const CC_FLAGS: [&str; 6] = ["-shared", "-fPIC", "-O2", "-Wall", "-Wextra", "-Werror"];
 
 /// The shim, for the test with this folder. The first test compiles it, and leaves it beside its folder for

@@ -68,7 +68,6 @@ impl TestDir {
         Ok(Self { path, passed: false, _machine: machine })
     }
 
-    /// Its path.
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -19,7 +19,6 @@ pub struct BackfillRequest {
     pub since: Timestamp,
     /// Most publications a second.
     pub per_second: u32,
-    /// The caller.
     pub by: Arc<str>,
     /// The caller's reason for the backfill.
     pub reason: Option<Arc<str>>,

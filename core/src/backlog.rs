@@ -157,13 +157,11 @@ pub struct BacklogSize {
 }
 
 impl BacklogSize {
-    /// The sum.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
         Self { count: self.count.saturating_add(other.count), bytes: self.bytes.saturating_add(other.bytes) }
     }
 
-    /// The difference.
     #[must_use]
     pub const fn minus(self, other: Self) -> Self {
         Self { count: self.count.saturating_sub(other.count), bytes: self.bytes.saturating_sub(other.bytes) }

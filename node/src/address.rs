@@ -31,7 +31,6 @@ pub(crate) struct Listeners {
 }
 
 impl Listeners {
-    /// The ports of all.
     #[must_use]
     pub(crate) fn ports(&self) -> OwnPorts {
         let port = |listener: &TcpListener| listener.local_addr().map_or(0, |address| address.port());
@@ -216,7 +215,6 @@ impl InitialCluster {
         self.me == 0
     }
 
-    /// The other nodes.
     pub(crate) fn others(&self) -> impl Iterator<Item = &String> {
         self.peers.iter().enumerate().filter(|(index, _)| *index != self.me).map(|(_, peer)| peer)
     }

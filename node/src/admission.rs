@@ -54,7 +54,6 @@ pub(crate) type NodeAddrs = Vec<(NodeId, String)>;
 
 /// A node as its cluster knows it.
 pub(crate) struct Membership {
-    /// Its identity.
     pub identity: Identity,
     /// The nodes that the cluster has reported.
     pub nodes: NodeAddrs,

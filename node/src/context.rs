@@ -32,13 +32,11 @@ pub(crate) struct NodeContext {
     pub settings: Settings,
     /// Where metrics are registered.
     pub registry: Registry,
-    /// The clocks.
     pub clock: Arc<HubClock>,
     /// Ids and random numbers.
     pub ids: Arc<dyn IdSource>,
     /// Counts the traffic.
     pub stats: Recorder,
-    /// The tasks.
     pub tasks: Tasks,
     /// Starts the tasks that serve: all that call a service, or write messages or the control state for it.
     pub serving: ServingGate,

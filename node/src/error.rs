@@ -17,7 +17,6 @@ pub struct CodedError {
     pub code: Code,
     /// What exactly happened; may have several lines.
     pub detail: String,
-    /// The underlying error.
     #[source]
     pub source: Option<Box<dyn std::error::Error + Send + Sync>>,
 }

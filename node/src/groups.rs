@@ -26,7 +26,6 @@ pub(crate) type MessageGroup = Group<SqliteMachine>;
 
 /// The groups and the message store.
 pub(crate) struct Groups {
-    /// This node.
     pub node: NodeId,
     /// Members, services and settings.
     pub control: ControlGroup,
@@ -36,7 +35,6 @@ pub(crate) struct Groups {
     pub state: watch::Receiver<State>,
     /// The same, with notification only when the members, the formats or the restore hold change.
     pub cluster: watch::Receiver<State>,
-    /// The messages.
     pub messages: MessagePlane,
     /// The delivery slots.
     pub delivery: Handle,
@@ -97,15 +95,12 @@ fn stall_check() -> Check {
 
 /// Projections of the control state in the database.
 pub(crate) struct Projections {
-    /// The breakers.
     pub breakers: Arc<dyn BreakerProjection>,
-    /// The transactions.
     pub transactions: Arc<dyn TransactionProjection>,
 }
 
 /// The message store, and everything that belongs to it.
 pub(crate) struct MessagePlane {
-    /// The messages.
     pub store: Arc<dyn MessageStore>,
     /// Messages that wait for a transaction, and transactions that have ended.
     pub transactions: Arc<dyn TransactionStore>,

@@ -33,7 +33,6 @@ pub(crate) enum IndexScan {
     Open,
     OpenOfTarget(ServiceName),
     Claimed,
-    /// Held messages.
     Held,
 }
 
@@ -82,7 +81,6 @@ fn plan_unmanaged_scans(filter: &Filter) -> Vec<IndexScan> {
     vec![one]
 }
 
-/// The state of a scan.
 pub(crate) struct ScanState {
     /// The ids that are left to scan lie between these, exclusively.
     pub(crate) above: MessageId,
@@ -95,7 +93,6 @@ pub(crate) struct ScanState {
     hits: Vec<MessageId>,
 }
 
-/// The result of a scan.
 pub(crate) struct ScanResult {
     pub(crate) hits: Vec<MessageId>,
     /// Where the scan stopped, if not at its end.

@@ -33,7 +33,6 @@ pub struct Grant {
     pub group: Option<String>,
     /// The service that they speak for.
     pub service: Option<ServiceName>,
-    /// Their scopes.
     #[serde(default)]
     pub scopes: BTreeSet<Scope>,
     /// Patterns of the services and topics that they manage.
@@ -124,7 +123,6 @@ pub struct Identity {
     pub name: Option<String>,
     /// False for a workload.
     pub is_person: bool,
-    /// The caller's groups.
     pub groups: BTreeSet<String>,
 }
 

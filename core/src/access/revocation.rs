@@ -19,7 +19,6 @@ pub enum RevocationKey {
         /// Their `sub`, the service that they speak for, or the address or name of their person.
         name: Arc<str>,
     },
-    /// One token.
     Token {
         /// Its `jti`.
         id: Arc<str>,
@@ -47,7 +46,6 @@ impl FromStr for RevocationKey {
     }
 }
 
-/// One revocation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocation {
     /// What is revoked.
@@ -62,7 +60,6 @@ pub struct Revocation {
     pub reason: Option<Arc<str>>,
 }
 
-/// All revocations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocations(pub OrdMap<RevocationKey, Arc<Revocation>>);
 

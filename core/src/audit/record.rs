@@ -101,7 +101,6 @@ fn id(at: Timestamp, hash: u64) -> Uuid {
 pub struct Filter {
     /// By this actor: its whole text, its id, or its name in upper or lower case.
     pub actor: Option<Arc<str>>,
-    /// This action.
     pub action: Option<Arc<str>>,
     /// Done to this target.
     pub target: Option<Arc<str>>,
@@ -114,7 +113,6 @@ pub struct Filter {
 /// Records, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// The records.
     pub items: Vec<Record>,
     /// The last record's id, if more follow.
     pub next: Option<Uuid>,

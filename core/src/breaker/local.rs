@@ -445,7 +445,6 @@ pub enum CallPermit {
     Normal,
     /// The probe that the cluster granted to this node.
     Probe {
-        /// The grant's epoch.
         epoch: u64,
         /// When the delivery must have ended, answered or not. By this node's clock, which may be behind the
         /// leader's.

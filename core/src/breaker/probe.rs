@@ -23,12 +23,10 @@ const MAX_CLOCK_SKEW: Duration = LeaderClock::TOLERANCE;
 /// asks again, so that others can go first.
 const FAILED_PROBE_DELAY: Duration = Duration::from_secs(1);
 
-/// The outcome of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ProbeOutcome {
     /// The target is alive.
     Succeeded,
-    /// It failed.
     Failed {
         /// How long it asked callers to wait, in milliseconds.
         retry_after_ms: Option<u64>,

@@ -12,7 +12,6 @@ use crate::time::Timestamp;
 /// moment in a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum BreakerVote<T> {
-    /// The target is unhealthy.
     Unhealthy {
         /// The threshold that the target's calls have crossed.
         cause: Cause,
@@ -29,7 +28,6 @@ pub enum BreakerVote<T> {
 /// A node's changed opinion on a target.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Report {
-    /// Which target.
     pub service: ServiceName,
     /// The record's epoch that the node knows.
     pub epoch: u64,

@@ -18,7 +18,6 @@ const OVERLOAD_TIMEOUTS: f64 = 2.8;
 /// What a call was about: a message, or a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallSubject {
-    /// Its id.
     pub id: Uuid,
     /// When it was created.
     pub created_at: Timestamp,

@@ -11,7 +11,6 @@ use crate::hash::StableHash;
 use crate::id::{NodeId, ServiceName};
 use crate::time::Timestamp;
 
-/// The reason for a transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum TransitionReason {
     /// The votes were counted, and it opened.
@@ -30,22 +29,17 @@ pub enum TransitionReason {
     },
     /// A node got the probe.
     ProbeGranted,
-    /// Enough probes succeeded.
     ProbesSucceeded,
-    /// A probe failed.
     ProbeFailed,
-    /// A probe was throttled.
     ProbeThrottled,
     /// The probe's grant ended without a result.
     LeaseEnded,
     /// An operator set this mode.
     ModeSet {
-        /// The mode.
         mode: Mode,
     },
     /// This mode's time ran out.
     ModeEnded {
-        /// The mode.
         mode: Mode,
     },
     /// An operator closed it and zeroed its counters.
@@ -59,14 +53,10 @@ pub enum TransitionReason {
 pub enum Initiator {
     /// The nodes together.
     Cluster,
-    /// One node.
     Node {
-        /// Its id.
         node: NodeId,
     },
-    /// An operator.
     Operator {
-        /// The operator's name.
         actor: Arc<str>,
         /// Why, in the operator's words.
         reason: Option<Arc<str>>,
@@ -80,9 +70,7 @@ pub struct Transition {
     pub at: Timestamp,
     /// The record's epoch from then on.
     pub epoch: u64,
-    /// The previous state.
     pub from: State,
-    /// The new state.
     pub to: State,
     /// What made the breaker change.
     pub reason: TransitionReason,
@@ -95,10 +83,7 @@ pub struct Transition {
 pub enum Refused {
     /// The record is at another epoch.
     #[error("the breaker is at epoch {current}")]
-    Stale {
-        /// Its current epoch.
-        current: u64,
-    },
+    Stale { current: u64 },
     /// It is not open: there is nothing to probe.
     #[error("the breaker is not open")]
     NotOpen,
@@ -111,7 +96,6 @@ pub enum Refused {
     /// A node has the probe already.
     #[error("node {node} has the probe until {until}")]
     ProbeTaken {
-        /// The node that has it.
         node: NodeId,
         /// When its grant ends at the latest.
         until: Timestamp,
@@ -121,10 +105,7 @@ pub enum Refused {
     NotHolder,
     /// An operator currently controls the breaker.
     #[error("the breaker is in mode {}", .mode.into_str())]
-    Mode {
-        /// Its mode.
-        mode: Mode,
-    },
+    Mode { mode: Mode },
     /// Nodes' verdicts count only while it is closed.
     #[error("the breaker is not closed")]
     NotClosed,

@@ -153,7 +153,6 @@ impl Window {
     }
 }
 
-/// One finished call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CallSample {
     /// What its answer says about the target.
@@ -195,7 +194,6 @@ pub struct Counts {
 /// What a node knows about a target at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WindowSnapshot {
-    /// The calls.
     pub counts: Counts,
     /// First failure since the last success.
     pub streak_began: Option<Timestamp>,

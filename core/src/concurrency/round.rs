@@ -46,13 +46,11 @@ impl ErrorThreshold {
 pub(super) struct Measurement {
     /// The most calls that were in flight.
     pub(super) load: f64,
-    /// The mean latency.
     pub(super) latency: f64,
     /// The standard error of that mean.
     pub(super) error: f64,
     /// The standard deviation of the latencies.
     pub(super) deviation: f64,
-    /// Their number.
     pub(super) count: f64,
 }
 

@@ -25,19 +25,14 @@ pub enum AccessCommand {
     PutRule {
         /// The service or the topic.
         name: ServiceName,
-        /// The rule.
         rule: Arc<AccessRule>,
     },
-    /// Removes a rule.
     DeleteRule {
         /// The service or the topic.
         name: ServiceName,
     },
     /// Revokes tokens. Another revocation of the same key never covers fewer.
-    Revoke {
-        /// The revocation.
-        revocation: Revocation,
-    },
+    Revoke { revocation: Revocation },
     /// Ends a revocation.
     Lift {
         /// What is revoked.

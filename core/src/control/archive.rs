@@ -11,7 +11,6 @@ use crate::saga::Saga;
 use crate::time::Timestamp;
 use crate::transaction::{Transaction, TransactionId};
 
-/// A row of the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchiveRow {
     /// The id of the transaction or saga, or one that is made from its key.

@@ -9,9 +9,7 @@ use crate::time::Timestamp;
 /// What an operator does to a breaker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BreakerChange {
-    /// Sets the mode.
     Mode {
-        /// The mode.
         mode: Mode,
         /// When it ends; an hour from now if `None`. Not for auto.
         until: Option<Timestamp>,
@@ -32,7 +30,6 @@ pub enum BreakerCommand {
     Reports {
         /// The reporting node: a member.
         node: NodeId,
-        /// Its reports.
         reports: Vec<Report>,
     },
     /// Breakers that are due by the leader's timer, each at its epoch; at most 10,000. Replies with
@@ -40,7 +37,6 @@ pub enum BreakerCommand {
     Advance(Vec<(ServiceName, u64)>),
     /// A node that holds a due message asks for the probe. Replies with `Breaker`.
     RequestProbe {
-        /// The target.
         service: ServiceName,
         /// The node that asks: a member.
         node: NodeId,
@@ -49,13 +45,10 @@ pub enum BreakerCommand {
     },
     /// The holder of the probe reports. Replies with `Breaker`.
     ProbeDone {
-        /// The target.
         service: ServiceName,
         /// The reporting node.
         node: NodeId,
-        /// The grant's epoch.
         epoch: u64,
-        /// The outcome of the probe.
         outcome: ProbeOutcome,
     },
     /// An operator changes a breaker. Replies with `Breaker`.
@@ -64,7 +57,6 @@ pub enum BreakerCommand {
         service: ServiceName,
         /// By whom, why, and at which epoch.
         request: BreakerOverride,
-        /// The change.
         change: BreakerChange,
     },
     /// Sets the defaults, for all breakers without settings of their own. Replies with `Done`.

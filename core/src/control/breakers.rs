@@ -90,7 +90,6 @@ fn apply_reports(state: &mut State, node: NodeId, reports: &[Report]) -> Result<
     Ok(CachedReply::Changed(count))
 }
 
-/// `Advance`.
 fn advance(state: &mut State, due: &[(ServiceName, u64)]) -> Result<CachedReply, Refusal> {
     check_count(due.len())?;
     let mut count: u32 = 0;
@@ -101,7 +100,6 @@ fn advance(state: &mut State, due: &[(ServiceName, u64)]) -> Result<CachedReply,
     Ok(CachedReply::Changed(count))
 }
 
-/// `RequestProbe`.
 fn request_probe(
     state: &mut State,
     service: &ServiceName,
@@ -127,7 +125,6 @@ fn complete_probe(
     Ok(CachedReply::Breaker(service.clone()))
 }
 
-/// `Override`.
 fn apply_override(
     state: &mut State,
     service: &ServiceName,

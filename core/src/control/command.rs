@@ -17,22 +17,17 @@ use crate::time::Timestamp;
 /// A change of an instance's health.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthChange {
-    /// The service.
     pub service: ServiceName,
-    /// The instance.
     pub instance: InstanceId,
     /// The URL that was checked. No effect if the instance has moved since.
     pub url: Arc<str>,
-    /// Its health now.
     pub health: Health,
 }
 
 /// An instance that has been critical for too long.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpiredInstance {
-    /// The service.
     pub service: ServiceName,
-    /// The instance.
     pub instance: InstanceId,
     /// When it became critical. No effect if it has registered again or recovered since.
     pub since: Timestamp,
@@ -41,9 +36,7 @@ pub struct ExpiredInstance {
 /// An instance answered a delivery with 410.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Gone {
-    /// The service.
     pub service: ServiceName,
-    /// The instance.
     pub instance: InstanceId,
     /// The URL that was called. No effect if the instance has moved since.
     pub url: Arc<str>,
@@ -64,26 +57,18 @@ pub enum ServiceChange {
     Pause {
         /// Who asks.
         by: Arc<str>,
-        /// Why.
         comment: Option<Arc<str>>,
     },
     /// As [`Command::SetMaintenance`].
     SetMaintenance {
-        /// The instance.
         instance: InstanceId,
         /// Whether it is under maintenance from now on.
         maintenance: bool,
     },
     /// As [`Command::DeregisterInstance`].
-    DeregisterInstance {
-        /// The instance.
-        instance: InstanceId,
-    },
+    DeregisterInstance { instance: InstanceId },
     /// As [`Command::RotateSecret`].
-    RotateSecret {
-        /// The new secret.
-        secret: Arc<str>,
-    },
+    RotateSecret { secret: Arc<str> },
 }
 
 impl ServiceChange {
@@ -129,13 +114,9 @@ pub enum Command {
         version: Arc<str>,
     },
     /// Removes a node for good: its id is never used again. Replies with `Done`.
-    Remove {
-        /// The node.
-        node: NodeId,
-    },
+    Remove { node: NodeId },
     /// Starts or ends the draining of a node. Replies with `Done`.
     SetDraining {
-        /// The node.
         node: NodeId,
         /// Whether it drains from now on.
         draining: bool,
@@ -153,37 +134,27 @@ pub enum Command {
     /// Refused while the service takes part in transactions that have not ended, unless forced: its branches
     /// are then stuck until it is back or an operator resolves them.
     Deregister {
-        /// The service.
         service: ServiceName,
         /// Remove it even if it takes part in open transactions.
         force: bool,
     },
     /// Like `Deregister`, but only if the service is at this revision.
     DeregisterAt {
-        /// The service.
         service: ServiceName,
         /// Remove it even if it takes part in open transactions.
         force: bool,
-        /// Its revision.
         revision: u64,
     },
     /// Removes one instance. Replies with `Done`.
-    DeregisterInstance {
-        /// The service.
-        service: ServiceName,
-        /// The instance.
-        instance: InstanceId,
-    },
+    DeregisterInstance { service: ServiceName, instance: InstanceId },
     /// Pauses or resumes deliveries, without saying who asked. Replies with `Service`.
     SetPaused {
-        /// The service.
         service: ServiceName,
         /// Whether it is paused from now on.
         paused: bool,
     },
     /// Pauses deliveries at the request of a person or program. Replies with `Service`.
     Pause {
-        /// The service.
         service: ServiceName,
         /// Who asks: 1 to 200 bytes, no control characters.
         by: Arc<str>,
@@ -196,9 +167,7 @@ pub enum Command {
     GoneForMessage(Gone, MessageId),
     /// Puts an instance into maintenance, or takes it out. Replies with `Service`.
     SetMaintenance {
-        /// The service.
         service: ServiceName,
-        /// The instance.
         instance: InstanceId,
         /// Whether it is under maintenance from now on.
         maintenance: bool,
@@ -212,26 +181,13 @@ pub enum Command {
     RemoveExpired(Vec<ExpiredInstance>),
     /// Adds a new signing secret. The old ones go on signing for 24 hours. Replies with `Service` and the
     /// secret.
-    RotateSecret {
-        /// The service.
-        service: ServiceName,
-        /// The new secret.
-        secret: Arc<str>,
-    },
+    RotateSecret { service: ServiceName, secret: Arc<str> },
     /// Changes a service, but only if it is at one of these revisions. Replies as the change does.
-    ChangeAt {
-        /// The service.
-        service: ServiceName,
-        /// The revisions.
-        revisions: Vec<u64>,
-        /// The change.
-        change: ServiceChange,
-    },
+    ChangeAt { service: ServiceName, revisions: Vec<u64>, change: ServiceChange },
     /// A change that a service asks for itself. Replies as the change does, or with
     /// `Refused(OperatorDecision)` if it would end an operator's pause or maintenance. Needs
     /// [`Formats::V0_3`].
     OwnChange {
-        /// The service.
         service: ServiceName,
         /// If set, it must be at one of these revisions.
         revisions: Option<Vec<u64>>,
@@ -241,7 +197,6 @@ pub enum Command {
     /// Like `Deregister`, for a service that removes itself: operators' decisions apply again when it
     /// registers. Needs [`Formats::V0_3`].
     OwnDeregister {
-        /// The service.
         service: ServiceName,
         /// Remove it even if it takes part in open transactions.
         force: bool,
@@ -250,7 +205,6 @@ pub enum Command {
     },
     /// Like `OwnDeregister`, for the manifest that owns the service. Needs [`Formats::V0_7`].
     Prune {
-        /// The service.
         service: ServiceName,
         /// The label of the manifest.
         label: Option<Arc<str>>,
@@ -290,7 +244,6 @@ pub enum Command {
     Access(AccessCommand),
     /// Has the leader make retries of a service due. Needs [`Formats::V0_5`]. Replies with `Done`.
     ExpediteRetries {
-        /// The service.
         service: ServiceName,
         /// Which of its retries.
         retries: RetryScope,

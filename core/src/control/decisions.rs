@@ -169,7 +169,6 @@ pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> 
     Ok(CachedReply::Done)
 }
 
-/// `DeregisterAt`.
 pub(super) fn deregister_at(
     state: &mut State,
     name: &ServiceName,
@@ -210,7 +209,6 @@ fn unset_operator_weight(state: &mut State, index: u64, name: &ServiceName, inst
     true
 }
 
-/// `SetMaintenance`.
 pub(super) fn set_maintenance(
     state: &mut State,
     index: u64,

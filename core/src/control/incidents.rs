@@ -19,7 +19,6 @@ pub enum Incident {
         failures: u32,
         /// The operator who opened it, if one did.
         by: Option<Arc<str>>,
-        /// The operator's reason.
         reason: Option<Arc<str>>,
     },
     /// Its circuit breaker closed.

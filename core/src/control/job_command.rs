@@ -10,13 +10,11 @@ use crate::time::Timestamp;
 /// A command about jobs. Those of an operator reply with `Job`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobCommand {
-    /// Begins a job.
     Begin(Box<JobSpec>),
     /// The leader reports the results of a page, and sets the next page. Replies with `Changed`.
     Progress(Box<JobProgress>),
     /// Stops a job. One that has ended stays as it is.
     Stop {
-        /// The job.
         job: JobId,
         /// The operator: 1 to 200 bytes, no control characters.
         by: Arc<str>,

@@ -18,7 +18,6 @@ const MAX_MEMBERS: usize = 1_000;
 /// A node's entry. Its id never changes; its addresses may.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its id.
     pub id: NodeId,
     /// Random, created once in its data folder. Tells a copied folder from a restart of the original.
     pub incarnation: u128,
@@ -26,9 +25,7 @@ pub struct Member {
     pub raft_addr: Arc<str>,
     /// Base URL of its REST interface.
     pub rest_url: Arc<str>,
-    /// Its software version.
     pub version: Arc<str>,
-    /// Whether it is draining.
     pub draining: bool,
     /// When it was admitted.
     pub joined_at: Timestamp,
@@ -118,14 +115,12 @@ pub(super) fn admit(state: &mut State, index: u64, command: &Command) -> Result<
     Ok(CachedReply::Admitted(id))
 }
 
-/// `Remove`.
 pub(super) fn remove(state: &mut State, node: NodeId) -> Result<CachedReply, Refusal> {
     state.members.remove(&node).ok_or(Refusal::NoNode)?;
     breakers::remove_votes(state, node);
     Ok(CachedReply::Done)
 }
 
-/// `SetDraining`.
 pub(super) fn set_draining(state: &mut State, node: NodeId, draining: bool) -> Result<CachedReply, Refusal> {
     let member = state.members.get_mut(&node).ok_or(Refusal::NoNode)?;
     member.draining = draining;

@@ -10,7 +10,6 @@ use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
 use crate::registry::{Pause, PauseCause, Service};
 
-/// `SetPaused`.
 pub(super) fn set_paused(
     state: &mut State,
     index: u64,
@@ -28,7 +27,6 @@ pub(super) fn set_paused(
     Ok(service_reply(name.clone(), false, None))
 }
 
-/// `Pause`.
 pub(super) fn pause(
     state: &mut State,
     index: u64,

@@ -80,7 +80,6 @@ fn record(state: &mut State, service: &ServiceName, retries: RetryScope) {
     state.recoveries.0.entry(service.clone()).or_default().insert(retries, recovery);
 }
 
-/// `ExpediteRetries`.
 pub(super) fn expedite_retries(
     state: &mut State,
     service: &ServiceName,

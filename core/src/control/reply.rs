@@ -16,7 +16,6 @@ use crate::transaction::{self, Transaction};
 /// Why a command had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// No such service.
     #[error("no such service")]
     NoService,
     /// The service has no such instance.
@@ -24,10 +23,7 @@ pub enum Refusal {
     NoInstance,
     /// The service is at another revision.
     #[error("service is at revision {current}")]
-    Revision {
-        /// Its current revision.
-        current: u64,
-    },
+    Revision { current: u64 },
     /// The limit on services or instances is reached.
     #[error("registry is full")]
     RegistryFull,
@@ -69,7 +65,6 @@ pub enum Refusal {
     /// The command does not apply to a service with this mode.
     #[error("service has the mode {}", .0.into_str())]
     WrongMode(DeliveryMode),
-    /// No such topic.
     #[error("no such topic")]
     NoTopic,
     /// The service has no subscription to the topic.
@@ -111,14 +106,11 @@ impl Refusal {
 pub enum Reply {
     /// Done. There is no further data.
     Done,
-    /// The cluster's id.
     Cluster(u128),
-    /// The node's id.
     Admitted(NodeId),
     /// The service as it is after the whole entry (on a repeat: as it is now). `Refused(NoService)` if it is
     /// gone by then.
     Service {
-        /// The service.
         service: Arc<Service>,
         /// Whether the service is new.
         created: bool,
@@ -141,9 +133,7 @@ pub enum Reply {
     /// The schedule as it is after the whole entry (on a repeat: as it is now). `Refused(Missing)` if it is
     /// gone by then.
     Schedule {
-        /// The schedule.
         schedule: Arc<Schedule>,
-        /// Whether it is new.
         created: bool,
     },
     /// The message of a schedule's run.

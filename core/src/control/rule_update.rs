@@ -18,7 +18,6 @@ use crate::ownership::{Change, Conflict, Labelled, Owned, Resource as _, Update}
 pub struct RuleUpdate {
     /// The service or the topic.
     pub name: ServiceName,
-    /// The change.
     pub update: Update<RuleValues, RuleField>,
 }
 

@@ -16,14 +16,12 @@ pub enum SagaCommand {
     Start {
         /// A new id.
         id: SagaId,
-        /// Its definition.
         definition: Arc<Definition>,
         /// Refused if the other sagas leave no room within these.
         limits: Limits,
     },
     /// The leader reports the end of a message. Replies with `Changed`.
     Advance {
-        /// The saga.
         id: SagaId,
         /// No effect unless this is its current message.
         message: MessageId,
@@ -31,20 +29,15 @@ pub enum SagaCommand {
         report: Report,
     },
     /// See [`Saga::abort_under`](crate::saga::Saga::abort_under).
-    Abort {
-        /// The saga.
-        id: SagaId,
-    },
+    Abort { id: SagaId },
     /// See [`Saga::retry`](crate::saga::Saga::retry).
     Retry {
-        /// The saga.
         id: SagaId,
         /// The message at which it is stuck. The proposer has made sure that it cannot be delivered any more.
         message: MessageId,
     },
     /// See [`Saga::resolve`](crate::saga::Saga::resolve).
     Resolve {
-        /// The saga.
         id: SagaId,
         /// As for `Retry`.
         message: MessageId,
@@ -52,26 +45,17 @@ pub enum SagaCommand {
         resolution: Resolution,
     },
     /// Forgets sagas that the archive has. Replies with `Changed`.
-    Forget {
-        /// The sagas.
-        ids: Vec<SagaId>,
-    },
+    Forget { ids: Vec<SagaId> },
     /// Makes all open sagas stuck, after a recovery. Replies with `Done`.
     MarkRestored,
     /// Erases a saga if it has ended, and is not forgotten yet. Replies with `Done`.
     Erase {
-        /// The saga.
         id: SagaId,
         /// The time that it shows.
         at: Timestamp,
     },
     /// See [`Saga::signal`](crate::saga::Saga::signal). No limit applies.
-    Signal {
-        /// The saga.
-        id: SagaId,
-        /// The signal.
-        signal: Signal,
-    },
+    Signal { id: SagaId, signal: Signal },
     /// The leader ends the waits whose time is over. Replies with `Changed`.
     TimeOutWaits {
         /// The sagas. No effect on one that has gone on, or whose wait still has time.
@@ -79,23 +63,18 @@ pub enum SagaCommand {
     },
     /// An operator ends a wait before its time.
     ExpireWait {
-        /// The saga.
         id: SagaId,
         /// The index of the step at which it waits.
         step: usize,
     },
     /// The leader reports that a pivot cannot be withdrawn. Replies with `Changed`.
     RefuseAbort {
-        /// The saga.
         id: SagaId,
         /// No effect unless this is its current message.
         message: MessageId,
     },
     /// See [`Saga::request_abort`](crate::saga::Saga::request_abort).
-    RequestAbort {
-        /// The saga.
-        id: SagaId,
-    },
+    RequestAbort { id: SagaId },
 }
 
 impl SagaCommand {

@@ -13,18 +13,15 @@ use crate::time::Timestamp;
 pub enum ScheduleCommand {
     /// A caller's change.
     Change {
-        /// The schedule.
         name: ScheduleName,
         /// If set, the change is refused for a schedule with another sender.
         only_sender: Option<ServiceName>,
         /// The true date on the proposing node.
         date: Timestamp,
-        /// The change.
         change: ScheduleChange,
     },
     /// The leader records a run that is due. Replies with `Changed`.
     Fire {
-        /// The schedule.
         name: ScheduleName,
         /// No effect if the schedule is at another revision.
         revision: u64,
@@ -33,18 +30,13 @@ pub enum ScheduleCommand {
     },
     /// Like `Fire`, for a run that is left out.
     Skip {
-        /// The schedule.
         name: ScheduleName,
         /// As for `Fire`.
         revision: u64,
-        /// The run.
         skip: Skip,
     },
     /// The store has the message of a firing. Replies with `Changed`.
-    Sent {
-        /// The message.
-        message: MessageId,
-    },
+    Sent { message: MessageId },
 }
 
 /// What a caller can do with a schedule. All but `Run` leave it without owners, unlike a
@@ -53,7 +45,6 @@ pub enum ScheduleCommand {
 pub enum ScheduleChange {
     /// Creates or replaces it. Replies with `Schedule`.
     Put {
-        /// Its definition.
         definition: Arc<Definition>,
         /// See [`Schedule::put`](crate::schedule::Schedule::put).
         enabled: Option<bool>,

@@ -17,13 +17,11 @@ use crate::time::Timestamp;
 /// Creates, changes or deletes a schedule. Needs [`Formats::V0_7`]. Replies as `Put` or `Delete` do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleUpdate {
-    /// The schedule.
     pub name: ScheduleName,
     /// If set, the change is refused for a schedule with another sender.
     pub only_sender: Option<ServiceName>,
     /// The true date on the proposing node.
     pub date: Timestamp,
-    /// The change.
     pub update: Update<ScheduleValues, ScheduleField>,
 }
 

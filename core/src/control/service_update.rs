@@ -34,14 +34,12 @@ pub enum WeightChange {
     Keep,
     /// Gives it back. Needs [`Formats::V0_7`].
     Unset,
-    /// Sets it.
     Set(u16),
 }
 
 /// Registers or changes a service. Unlike a [`Registration`], it holds only what its author has named.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceUpdate {
-    /// The service.
     pub name: ServiceName,
     /// Whose settings change.
     pub owner: SettingOwner,

@@ -35,9 +35,7 @@ pub struct State {
     pub revision: u64,
     /// The highest node id ever assigned: the id of a removed node is not reused.
     pub last_node: NodeId,
-    /// The nodes.
     pub members: OrdMap<NodeId, Member>,
-    /// The registry.
     pub services: OrdMap<ServiceName, Arc<Service>>,
     /// The subscriptions of each topic that has any, by subscriber.
     #[serde(default)]
@@ -88,7 +86,6 @@ pub struct State {
     /// When deliveries began again after the last restore or recovery. Recorded from [`Formats::V0_4`] on.
     #[serde(default)]
     pub restored_at: Option<Timestamp>,
-    /// The schedules.
     #[serde(default)]
     pub schedules: OrdMap<ScheduleName, Arc<Schedule>>,
     /// Who has set what of the schedules, also of those that a lower owner has deleted.

@@ -18,11 +18,9 @@ use crate::topic::{Subscription, SubscriptionField, SubscriptionValues, check_su
 /// do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionUpdate {
-    /// The topic.
     pub topic: ServiceName,
     /// The subscriber.
     pub service: ServiceName,
-    /// The change.
     pub update: Update<SubscriptionValues, SubscriptionField>,
     /// Starts a backfill with the filters that apply afterwards, unless it is a repeat.
     pub backfill: Option<BackfillRequest>,

@@ -14,13 +14,9 @@ use crate::topic::Subscription;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopicCommand {
     /// Removes a topic with its subscriptions, but never a service. Replies with `Done`.
-    Delete {
-        /// The topic.
-        topic: ServiceName,
-    },
+    Delete { topic: ServiceName },
     /// Adds a subscription, or replaces its filters. Replies with `Changed`: 1 if it is new, or else 0.
     Subscribe {
-        /// The topic.
         topic: ServiceName,
         /// The subscriber.
         service: ServiceName,
@@ -30,7 +26,6 @@ pub enum TopicCommand {
     /// Like `Subscribe`, and starts a backfill unless it is a repeat. Needs
     /// [`Formats::V0_4`](crate::formats::Formats::V0_4).
     SubscribeSince {
-        /// The topic.
         topic: ServiceName,
         /// The subscriber.
         service: ServiceName,
@@ -48,12 +43,10 @@ pub enum TopicCommand {
         service: ServiceName,
         /// The job of the backfill.
         job: JobId,
-        /// The phase.
         phase: BackfillPhase,
     },
     /// Removes a subscription. Replies with `Done`.
     Unsubscribe {
-        /// The topic.
         topic: ServiceName,
         /// The subscriber.
         service: ServiceName,

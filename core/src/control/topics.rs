@@ -18,13 +18,11 @@ use crate::topic::{MAX_SUBSCRIBERS, Subscription, check_subscription};
 const MAX_DELETED_TOPICS: usize = 10_000;
 
 impl State {
-    /// The topic with this name.
     #[must_use]
     pub fn topic(&self, name: &ServiceName) -> Option<&Arc<Service>> {
         self.services.get(name).filter(|service| service.is_topic())
     }
 
-    /// The subscription of a service to a topic.
     #[must_use]
     pub fn subscription(&self, topic: &ServiceName, service: &ServiceName) -> Option<&Arc<Subscription>> {
         self.subscriptions.get(topic)?.get(service)

@@ -13,7 +13,6 @@ use crate::transaction::{Begin, BranchEnd, Participant, RequestedPhase, Transact
 pub enum DriverStep {
     /// The votes of all participants, or a single no.
     Voted {
-        /// The transaction.
         id: TransactionId,
         /// Branch by branch.
         votes: Vec<(BranchId, Vote)>,
@@ -22,7 +21,6 @@ pub enum DriverStep {
     Expired(TransactionId),
     /// How branches ended after the decision.
     Acknowledged {
-        /// The transaction.
         id: TransactionId,
         /// Branch by branch.
         ends: Vec<(BranchId, BranchEnd)>,
@@ -39,24 +37,16 @@ pub enum TransactionCommand {
     /// Begins a transaction. The same owner and key return the same transaction as long as it is kept.
     Begin(Box<Begin>),
     /// Adds participants: registered services.
-    Enlist {
-        /// The transaction.
-        id: TransactionId,
-        /// The participants.
-        participants: Vec<Participant>,
-    },
+    Enlist { id: TransactionId, participants: Vec<Participant> },
     /// Adds messages that are already stored and held. The transaction may also go on at once.
     Attach {
-        /// The transaction.
         id: TransactionId,
-        /// The messages.
         messages: Vec<MessageId>,
         /// Set if nothing else will join.
         requested_phase: Option<RequestedPhase>,
     },
     /// Restarts its timeout.
     Renew {
-        /// The transaction.
         id: TransactionId,
         /// The new timeout from now, in seconds; the same as before if `None`.
         timeout_s: Option<u32>,
@@ -64,7 +54,6 @@ pub enum TransactionCommand {
     /// The owner asks for votes, or for the commit. If the outcome is already decided, the reply shows it
     /// instead of refusing.
     RequestPhase {
-        /// The transaction.
         id: TransactionId,
         /// The request of its owner.
         requested_phase: RequestedPhase,
@@ -73,16 +62,13 @@ pub enum TransactionCommand {
     },
     /// Rolls it back. If the outcome is already decided, the reply shows it instead of refusing.
     RollBack {
-        /// The transaction.
         id: TransactionId,
         /// The caller: a token's subject, verbatim. After a recovery, an operator may do more than the owner.
         by: Arc<str>,
     },
     /// An operator settled a branch by hand.
     Resolve {
-        /// The transaction.
         id: TransactionId,
-        /// The branch.
         branch: BranchId,
         /// The operator: a token's subject.
         by: Arc<str>,
@@ -94,7 +80,6 @@ pub enum TransactionCommand {
     Drive {
         /// The term in which the sender leads.
         term: u64,
-        /// The steps.
         steps: Vec<DriverStep>,
     },
     /// Pauses all transactions. Until they are resumed, undecided ones do not time out, and no participant is

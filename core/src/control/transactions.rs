@@ -180,7 +180,6 @@ fn update(
     Ok(CachedReply::Transaction(id))
 }
 
-/// `Begin`.
 fn begin(state: &mut State, cx: Context, request: RequestId, begin: &Begin) -> Result<CachedReply, Refusal> {
     if let Some((key, fingerprint)) = &begin.key
         && let Some(existing) = state.transactions.get_by_key(&begin.owner, key)

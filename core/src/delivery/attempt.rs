@@ -11,7 +11,6 @@ use crate::time::Timestamp;
 /// The durable right of one node to make one attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Claim {
-    /// The message.
     pub message: MessageId,
     /// The node that may attempt it, or [`NodeId::CONSUMER`].
     pub owner: NodeId,

@@ -23,7 +23,6 @@ pub const LEASE_EXPIRED_ERROR: &str = "the consumer's lease expired without an a
 /// A consumer has done the work for a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ack {
-    /// The message.
     pub message: MessageId,
     /// The attempt that did the work, if the consumer names it.
     pub attempt: Option<u32>,

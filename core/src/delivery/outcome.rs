@@ -24,7 +24,6 @@ pub enum CertificateFault {
     /// It is for another host.
     NameMismatch,
     Expired,
-    /// It is not valid yet.
     NotYetValid,
     /// It is older than X.509 version 3.
     UnsupportedVersion,

@@ -37,13 +37,11 @@ pub struct ErasureReport {
 pub struct Eraser<'a> {
     /// The messages and the archive.
     pub store: &'a dyn MessageStore,
-    /// The control group.
     pub control: &'a dyn Replicator<Command, Reply>,
     /// The sagas in the control state, which must be newer than the messages to erase.
     pub sagas: &'a Sagas,
     /// The formats that the cluster writes.
     pub formats: Formats,
-    /// The shared cache.
     pub cache: &'a dyn SharedCache,
     /// The time that the records show.
     pub now: Timestamp,

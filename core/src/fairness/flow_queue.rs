@@ -13,7 +13,6 @@ use crate::time::Timestamp;
 pub struct Head {
     /// When it became due, by the store's clock.
     pub due: Timestamp,
-    /// Its id.
     pub id: MessageId,
 }
 

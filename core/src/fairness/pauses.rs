@@ -59,11 +59,8 @@ impl TenantOutcome {
 /// A finished attempt of a message that has a tenant.
 #[derive(Clone, Copy, Debug)]
 pub struct TenantCall<'a> {
-    /// The tenant.
     pub tenant: TenantKey,
-    /// Its name.
     pub name: &'a str,
-    /// The message.
     pub subject: CallSubject,
     /// The instance that was called.
     pub instance: &'a InstanceId,
@@ -115,7 +112,6 @@ impl Attribution {
 /// A tenant that a node has paused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PausedTenant {
-    /// Its name.
     pub tenant: Arc<str>,
     /// When the pause began.
     pub since: Timestamp,
@@ -161,7 +157,6 @@ pub struct TenantPauses {
 }
 
 impl TenantPauses {
-    /// The paused tenants.
     #[must_use]
     pub const fn paused(&self) -> &OrdSet<TenantKey> {
         &self.paused

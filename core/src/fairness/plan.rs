@@ -24,9 +24,7 @@ pub struct Plan {
 /// The first due messages of one flow and priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// Their priority.
     pub priority: Priority,
-    /// Their flow.
     pub flow: FlowKey,
     /// The most to claim.
     pub count: u32,

@@ -16,13 +16,11 @@ const MAX_SAMPLED_BYTES: u64 = 32 << 20;
 /// Whose messages share one turn in a queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FlowId {
-    /// The sending service.
     pub sender: ServiceName,
     /// Its messages without a tenant are one flow.
     pub tenant: Option<Arc<str>>,
 }
 
-/// One message of a sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SampledMessage {
     flow: FlowId,

@@ -13,15 +13,12 @@ use crate::time::Timestamp;
 /// The parts of a stored message that say what happened to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredMessage {
-    /// Its id.
     pub id: MessageId,
-    /// The target service.
     pub target: ServiceName,
     /// When it was accepted.
     pub created_at: Timestamp,
     /// Bytes of its content and metadata.
     pub bytes: u64,
-    /// Its current state.
     pub status: Status,
     /// When it was finished.
     pub processed_at: Option<Timestamp>,

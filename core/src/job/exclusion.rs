@@ -33,7 +33,6 @@ pub enum Exclusion {
     Resent,
     /// It is a subscriber's copy, and the job takes its publication.
     TopicCopy,
-    /// Its content is erased.
     Erased,
     /// It may still be delivered.
     Open,

@@ -154,7 +154,6 @@ pub struct JobProgress {
     pub counts: JobCounts,
     /// Those of them that have to be tried again.
     pub unfinished: Vec<JobItem>,
-    /// The next page.
     pub next: Vec<JobItem>,
     /// Where the page after that begins; `None` if only deferred targets can have one.
     pub cursor: Option<JobCursor>,

@@ -81,17 +81,12 @@ impl Action {
 /// Which messages a job is for: those that meet all conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selector {
-    /// For this target.
     pub target: Option<ServiceName>,
-    /// From this sender.
     pub sender: Option<ServiceName>,
-    /// Of this type.
     pub message_type: Option<Arc<str>>,
-    /// Of this tenant.
     pub tenant: Option<Arc<str>>,
     /// In this state; in the usual states for the action if `None`.
     pub status: Option<Status>,
-    /// Dead for this reason.
     pub reason: Option<Arc<str>>,
     /// The last error, its class, or the target's reason for a dead letter contains this text, in upper or
     /// lower case.

@@ -43,13 +43,11 @@ impl FromStr for JobId {
 pub struct Jobs(OrdMap<JobId, Arc<Job>>);
 
 impl Jobs {
-    /// All of them.
     #[must_use]
     pub const fn all(&self) -> &OrdMap<JobId, Arc<Job>> {
         &self.0
     }
 
-    /// One of them.
     #[must_use]
     pub fn get(&self, id: JobId) -> Option<&Arc<Job>> {
         self.0.get(&id)

@@ -19,7 +19,6 @@ pub enum PeerState {
 /// A cluster that expects one of its members at this node's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invitation {
-    /// Its name.
     pub name: String,
     /// The missing member.
     pub node: NodeId,
@@ -62,7 +61,6 @@ pub struct BootstrapState {
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BootstrapStep {
-    /// Initialise a cluster.
     InitCluster,
     /// Ask these, one after another, to admit this node.
     Join(Vec<String>),
@@ -72,7 +70,6 @@ pub enum BootstrapStep {
     Wait(String),
 }
 
-/// The next step.
 #[must_use]
 pub fn next_step(state: &BootstrapState) -> BootstrapStep {
     if let Some(invitation) = &state.invitation {

@@ -7,14 +7,12 @@
 pub struct LogPosition {
     /// The term in which the entry was written, and its leader.
     pub leader: (u64, u64),
-    /// Its index.
     pub index: u64,
 }
 
 /// The role of the answering node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It leads.
     Leader {
         /// Its term and its id.
         leader: (u64, u64),

@@ -18,7 +18,6 @@ pub const AGING_INTERVAL: Duration = Duration::from_secs(600);
 /// Messages of one priority, by the time at which they became due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PriorityRange {
-    /// Their priority.
     pub priority: Priority,
     /// From this time on.
     pub from: Timestamp,

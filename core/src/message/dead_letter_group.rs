@@ -11,13 +11,11 @@ use crate::time::Timestamp;
 /// Dead letters for one target that have the same type and cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadGroup {
-    /// Their target.
     pub target: ServiceName,
     /// Why they were given up.
     pub reason: Arc<str>,
     /// The error of their last attempt; `None` if there was none.
     pub error: Option<Arc<str>>,
-    /// Their type.
     pub message_type: Arc<str>,
     /// A store gives the [whole reason](super::Record::whole_target_reason). [`DeadGroups::by_pattern`] and
     /// [`DeadGroups::by_text`] make it what a filter takes.
@@ -35,7 +33,6 @@ pub struct DeadGroup {
 /// All groups, the largest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadGroups {
-    /// The groups.
     pub groups: Vec<DeadGroup>,
     /// Whether every dead letter was looked at.
     pub complete: bool,

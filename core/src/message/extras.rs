@@ -21,7 +21,6 @@ pub struct Extras {
     /// The topic, if the message is a copy of a publication.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<ServiceName>,
-    /// That publication.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub publication_id: Option<MessageId>,
     /// The step, if a saga has sent the message.

@@ -12,25 +12,19 @@ use crate::time::Timestamp;
 /// Conditions that must all hold, and the order of the list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// In this state.
     pub status: Option<Status>,
-    /// For this target.
     pub target: Option<ServiceName>,
-    /// From this sender.
     pub sender: Option<ServiceName>,
     /// Sender or target is this service: what a caller without the admin scope may see.
     pub visible_to: Option<ServiceName>,
     /// Sender or target is one of these, unless the message meets `visible_to`: what a manager may see.
     pub managed: Option<Vec<ServiceName>>,
-    /// Of this type.
     pub message_type: Option<Arc<str>>,
-    /// Of this tenant.
     pub tenant: Option<Arc<str>>,
     /// With this correlation id in its metadata.
     pub correlation_id: Option<Arc<str>>,
     /// Accepted at or after.
     pub created_after: Option<Timestamp>,
-    /// Accepted before.
     pub created_before: Option<Timestamp>,
     /// Given up for this reason.
     pub dead_reason: Option<DeadReason>,
@@ -50,7 +44,6 @@ impl Filter {
     }
 }
 
-/// The order of a list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ListOrder {
     /// By descending id.

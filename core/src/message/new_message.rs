@@ -19,9 +19,7 @@ pub struct Limits {
     pub max_content_bytes: usize,
     /// Deepest nesting of content.
     pub max_depth: usize,
-    /// Largest metadata in bytes.
     pub max_metadata_bytes: usize,
-    /// Most metadata entries.
     pub max_metadata_entries: usize,
     /// How far ahead a delivery can be scheduled.
     pub max_delay: Duration,
@@ -47,7 +45,6 @@ pub struct NewMessage {
     pub id: MessageId,
     /// The sending service: the caller's own, unless an admin sends for another.
     pub sender: ServiceName,
-    /// The target service.
     pub target: ServiceName,
     /// E.g. `character.created`; 1 to 100 characters.
     pub message_type: Arc<str>,

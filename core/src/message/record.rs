@@ -15,11 +15,8 @@ use crate::time::Timestamp;
 /// The parts of a message that do not change after acceptance: the envelope that is sent to the target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
-    /// The message's id.
     pub id: MessageId,
-    /// The sending service.
     pub sender: ServiceName,
-    /// The target service.
     pub target: ServiceName,
     /// E.g. `character.created`.
     pub message_type: Arc<str>,
@@ -124,7 +121,6 @@ impl Message {
 pub struct Record {
     /// What was sent.
     pub message: Message,
-    /// Its current state.
     pub status: Status,
     /// Counted retries since acceptance or the last replay.
     pub retry_count: u32,
@@ -242,11 +238,9 @@ pub struct Attempt {
     pub node: NodeId,
     /// The instance it went to, if one was chosen.
     pub instance: Option<InstanceId>,
-    /// When it started.
     pub started_at: Timestamp,
     /// How long it took, in milliseconds.
     pub duration_ms: u32,
-    /// Its outcome.
     pub outcome: AttemptOutcome,
     /// HTTP status, if the target answered.
     pub http_status: Option<u16>,

@@ -9,15 +9,11 @@ use crate::time::Timestamp;
 /// Where a message stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
-    /// The sending service.
     pub sender: ServiceName,
-    /// The target service.
     pub target: ServiceName,
     /// When it was accepted.
     pub created_at: Timestamp,
-    /// When it expires.
     pub expires_at: Option<Timestamp>,
-    /// Its current state.
     pub status: Status,
     /// Number of the last attempt that was claimed; 0 if there was none.
     pub attempt: u32,
@@ -29,9 +25,7 @@ pub struct Summary {
     pub max_retries: Option<u8>,
     /// Whether an attempt has ended without a response, so that the target may have got it.
     pub has_unanswered_attempt: bool,
-    /// Whether it has an ordering key.
     pub has_ordering_key: bool,
-    /// Its extras.
     pub extras: Option<Arc<Extras>>,
 }
 

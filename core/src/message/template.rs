@@ -13,11 +13,9 @@ use crate::time::Timestamp;
 /// A checked message without its id and its times. [`NewMessage`] explains the fields.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Template {
-    /// The sending service.
     pub sender: ServiceName,
     /// The target service or topic.
     pub target: ServiceName,
-    /// Its type.
     pub message_type: Arc<str>,
     /// JSON text.
     pub content: Arc<str>,
@@ -29,13 +27,11 @@ pub struct Template {
     pub priority: Priority,
     /// Retries after the first attempt.
     pub max_retries: Option<u8>,
-    /// Its ordering key.
     pub ordering_key: Option<Arc<str>>,
     /// The message expires this many seconds after its creation.
     pub ttl_s: Option<u64>,
     /// Whether the target's response is kept whole.
     pub keep_reply: bool,
-    /// Its tenant.
     pub tenant: Option<Arc<str>>,
 }
 

@@ -33,7 +33,6 @@ pub enum Availability {
         /// Its failures since its last success.
         failures: u32,
     },
-    /// It is due for a trial.
     TrialDue,
     /// It gets no calls while another instance works.
     Ejected,

@@ -22,10 +22,7 @@ pub trait Resource: Fields {
 pub enum Conflict {
     /// A removal would end what a higher owner has set.
     #[error("{} has set it", owner.with_article())]
-    HigherOwner {
-        /// That owner.
-        owner: Owner,
-    },
+    HigherOwner { owner: Owner },
     /// A manifest would change what another one owns.
     #[error("it belongs to the manifest with the label {label:?}")]
     OtherManifest {
@@ -61,7 +58,6 @@ impl<T: Fields> Owned<T> {
 /// What the owners have set of a [`Resource`]. The values of higher owners outlast a removal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Labelled<T> {
-    /// The values.
     pub values: Owned<T>,
     /// Names the manifest that manages it.
     pub label: Option<Arc<str>>,
@@ -74,7 +70,6 @@ pub enum Change<T, F> {
     Replace(T),
     /// Only the named fields change.
     Patch {
-        /// The new values.
         set: T,
         /// The fields that it gives back.
         unset: Vec<F>,

@@ -11,7 +11,6 @@ use crate::topic::SubscriptionId;
 /// A copy with the hold [`Backfill`](crate::message::HoldKind::Backfill).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldCopy {
-    /// Its id.
     pub id: MessageId,
     /// Its size in the backlog.
     pub bytes: u64,

@@ -35,7 +35,6 @@ pub enum BackupError {
 /// Which messages of the built-in store a backup holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupScope {
-    /// All.
     Full,
     /// All but the finished ones that nothing needs.
     WithoutHistory,
@@ -48,7 +47,6 @@ pub trait Backup: Send {
     async fn next(&mut self) -> Option<Bytes>;
 }
 
-/// Takes backups.
 #[async_trait]
 pub trait Backups: Send + Sync + 'static {
     /// Begins a backup that holds everything that was acknowledged before the call.

@@ -23,9 +23,7 @@ pub enum ProjectionError {
 /// A breaker as it is projected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BreakerSnapshot {
-    /// The service.
     pub service: ServiceName,
-    /// The breaker.
     pub record: Arc<Record>,
     /// Its settings: its own, or the cluster's defaults.
     pub config: Config,

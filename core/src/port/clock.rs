@@ -33,7 +33,6 @@ pub trait Clock: Send + Sync + 'static {
 pub trait IdSource: Send + Sync + 'static {
     /// A new UUIDv7 whose time part is `now`; the ids of one source are strictly increasing.
     fn message_id(&self, now: Timestamp) -> MessageId;
-    /// A random request id.
     fn request_id(&self) -> RequestId;
     /// Uniform in `0..bound` (0 when `bound` is 0): for jitter and choices.
     fn random_below(&self, bound: u64) -> u64;

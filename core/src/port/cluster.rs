@@ -112,7 +112,6 @@ pub struct NodeStatus {
     pub rest_url: String,
     /// `host:port` for other nodes.
     pub raft_addr: String,
-    /// Its software version.
     pub version: String,
     /// Its role in `control`.
     pub role: Role,
@@ -120,7 +119,6 @@ pub struct NodeStatus {
     pub live: bool,
     /// How long ago another node last answered; `None` if it has not answered since this node started.
     pub last_seen_ago: Option<Duration>,
-    /// Whether it is draining.
     pub draining: bool,
     /// Index of the last entry that it has applied in each group, as last reported.
     pub applied: BTreeMap<String, u64>,

@@ -34,9 +34,7 @@ pub struct CopyVersion {
 /// Whose state a copy has, and from which point of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopySource {
-    /// The cluster.
     pub cluster: Uuid,
-    /// Its generation.
     pub generation: u64,
     /// The term of the leader that wrote it.
     pub term: u64,
@@ -68,11 +66,9 @@ pub struct CopyUpdate {
     pub source: CopySource,
     /// Whether it has open sagas or transactions.
     pub has_open_work: bool,
-    /// The new root record.
     pub root: EncryptedRecord,
     /// How many other records the copy has afterwards.
     pub record_count: usize,
-    /// The new records.
     pub added: Vec<EncryptedRecord>,
     /// The ids of those to delete.
     pub removed: Vec<Uuid>,

@@ -44,7 +44,6 @@ impl Claimed {
 /// Free slots for one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FreeSlots {
-    /// The target.
     pub target: ServiceName,
     /// The number of free slots.
     pub count: u32,
@@ -120,7 +119,6 @@ pub enum QueueSignal {
 /// The result of delivering a message past the queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirectAttempt {
-    /// The attempt.
     pub attempt: Attempt,
     /// The error, as readable text.
     pub error: Option<Arc<str>>,

@@ -11,7 +11,6 @@ use crate::id::{InstanceId, NodeId, ServiceName};
 use crate::registry::Health;
 use crate::time::Timestamp;
 
-/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckResult {
     /// When it ended.

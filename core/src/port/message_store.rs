@@ -95,9 +95,7 @@ pub enum AcceptRefusal {
     /// The target's backlog has reached a bound.
     #[error("backlog of {target} is full: {bound}")]
     BacklogFull {
-        /// The target.
         target: ServiceName,
-        /// The bound.
         bound: BacklogBound,
         /// How long to wait before another try.
         retry_after: Duration,
@@ -355,7 +353,6 @@ pub trait MessageStore: Send + Sync + 'static {
         outcomes
     }
 
-    /// Discards a dead letter.
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError>;
 
     /// Like [`discard`](Self::discard) for each of these messages. The results are in order, but the writes

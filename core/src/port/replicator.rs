@@ -92,7 +92,6 @@ pub trait Replicator<C: Command, R: Reply>: Send + Sync + 'static {
     /// this node's clock has settled.
     async fn read_barrier(&self, deadline: Instant) -> Result<u64, ReadError>;
 
-    /// The current leadership.
     fn leadership(&self) -> Leadership;
 
     /// Waits until leadership differs from `seen`.

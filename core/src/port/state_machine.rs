@@ -37,7 +37,6 @@ pub struct AppliedMark {
 /// A whole copy of the state in one file.
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
-    /// Its path.
     pub path: PathBuf,
     /// How far its state was applied.
     pub mark: AppliedMark,
@@ -101,7 +100,6 @@ pub type Checkpoint = Pin<Box<dyn Future<Output = Result<Option<AppliedMark>, St
 pub trait StateMachine: Send + 'static {
     /// The commands that can be proposed to it.
     type Command: Command;
-    /// Its replies.
     type Reply: Reply;
 
     /// How far the stored state had been applied at start.
@@ -154,7 +152,6 @@ pub trait StateMachine: Send + 'static {
 pub trait MemoryMachine: Default + Send + 'static {
     /// The commands that can be proposed to it.
     type Command: Command;
-    /// Its replies.
     type Reply: Reply;
     /// What readers see: cheap to clone, consistent.
     type View: Clone + Send + Sync + 'static;

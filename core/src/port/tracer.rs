@@ -17,7 +17,6 @@ pub enum SpanKind {
 /// The value of an attribute of a span.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// Text.
     Text(String),
     /// A whole number.
     Number(i64),
@@ -61,7 +60,6 @@ pub trait Span: Debug + Send + Sync {
     /// parent's context, unchanged.
     fn context(&self) -> Arc<str>;
 
-    /// Sets an attribute.
     fn set(&self, key: &'static str, value: Value);
 
     /// Marks the span as failed. `error` is a short name that is the same each time.

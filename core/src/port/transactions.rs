@@ -19,9 +19,7 @@ use crate::transaction::{Outcome, Transaction, TransactionId};
 /// A message that waits for a decision before it may be delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldMessage {
-    /// Its id.
     pub id: MessageId,
-    /// The sending service.
     pub sender: ServiceName,
     /// Its target and its ordering key, if it has one.
     pub key: Option<(ServiceName, Arc<str>)>,
@@ -161,7 +159,6 @@ pub trait TransactionStore: Send + Sync + 'static {
 pub enum WaitUntil {
     /// Its participants have voted, or it is decided.
     Voted,
-    /// It is decided.
     Decided,
     /// All participants know the decision.
     Ended,

@@ -48,7 +48,6 @@ pub enum CheckKind {
 /// A service's check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthCheck {
-    /// The kind of check.
     pub kind: CheckKind,
     /// Path for `http`; default `/health`.
     pub path: Arc<str>,

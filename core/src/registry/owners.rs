@@ -41,7 +41,6 @@ impl Fields for ServiceSettings {
 /// The settings of a service and the weights of its instances, by who has set them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnedSettings {
-    /// The settings.
     pub settings: Owned<ServiceSettings>,
     /// The weights, also of instances that have left. Recorded from version 0.7 on: an older weight is only
     /// in its instance.

@@ -14,17 +14,13 @@ use crate::id::{InstanceId, ServiceName};
 /// [`Formats::V0_6`]. The API checks it, and `apply` checks it again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
-    /// Its name.
     pub name: ServiceName,
     /// Its own version.
     pub version: Option<Arc<str>>,
     /// Instances to add or update, as `(id, url, weight)`. All others stay as they are.
     pub instances: Vec<(InstanceId, Arc<str>, u16)>,
-    /// Delivery settings.
     pub delivery: DeliverySettings,
-    /// Retry settings.
     pub retry: RetryPolicy,
-    /// Health check.
     pub health_check: HealthCheck,
     /// The path that it takes part in transactions under: `/prepare`, `/commit`, `/abort` and `/status` are
     /// appended to it. `/transactions` if `None`.

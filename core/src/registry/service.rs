@@ -308,13 +308,11 @@ impl Service {
         self.delivery.ordering == KeyOrdering::Strict
     }
 
-    /// Whether it is a topic.
     #[must_use]
     pub fn is_topic(&self) -> bool {
         self.delivery.mode == DeliveryMode::Topic
     }
 
-    /// Whether it accepts this message type.
     #[must_use]
     pub fn accepts(&self, message_type: &str) -> bool {
         self.message_types.is_empty() || self.message_types.iter().any(|taken| &**taken == message_type)
@@ -368,7 +366,6 @@ pub struct Pause {
     pub cause: PauseCause,
     /// Who asked for it, or the instance that answered 410.
     pub by: Arc<str>,
-    /// Their comment.
     pub comment: Option<Arc<str>>,
     pub since: Timestamp,
 }

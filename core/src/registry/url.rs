@@ -15,7 +15,6 @@ pub const MAX_URL_LEN: usize = 2_048;
 /// Why a URL was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
-    /// Too long.
     #[error("must be at most 2048 characters")]
     Length,
     /// Neither `http` nor `https`.

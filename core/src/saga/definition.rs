@@ -21,7 +21,6 @@ pub const MAX_WAIT_S: u32 = 90 * 86_400;
 /// A step of a saga.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Step {
-    /// Its name.
     pub name: StepName,
     /// The service that gets its messages. A step without an action has the saga's sender here.
     pub target: ServiceName,

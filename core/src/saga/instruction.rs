@@ -14,7 +14,6 @@ const MAX_WRITE_DELAY: Duration = Duration::from_secs(60);
 /// What to do about the current message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Instruction {
-    /// Store it.
     Send,
     /// Wait until it has ended, or is a dead letter.
     AwaitEnd,
@@ -22,7 +21,6 @@ pub enum Instruction {
     AwaitRelease,
     /// Wait until it is no longer a dead letter.
     AwaitReplay,
-    /// Cancel it.
     Cancel,
     /// Cancel it only if the store finds that it has had no attempt. Otherwise, refuse the abort.
     Withdraw,
@@ -30,7 +28,6 @@ pub enum Instruction {
     RefuseAbort,
     /// Discard it, so that nobody can replay it after the saga has compensated.
     Discard,
-    /// Report its end.
     Report(Report),
     /// Nothing: no message can move the saga on.
     Stop,

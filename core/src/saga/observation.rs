@@ -19,7 +19,6 @@ const CUT_REPLY_ERROR: &str = "the reply was not kept: it was cut off, not text,
 /// What the store says about a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Observation {
-    /// Its state.
     pub status: Status,
     /// What it means for the saga if the message is no longer open.
     pub report: Report,

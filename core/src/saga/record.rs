@@ -59,7 +59,6 @@ pub enum StuckReason {
     PivotUnknown,
     /// An action after the pivot has failed.
     ActionFailed,
-    /// A compensation has failed.
     CompensationFailed,
     /// The cluster was restored or recovered, or its database went back in time. The saga may have gone
     /// further than the hub knows.
@@ -164,7 +163,6 @@ impl Move {
     }
 }
 
-/// A saga.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Saga {
     pub id: SagaId,

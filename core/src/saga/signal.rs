@@ -21,7 +21,6 @@ pub struct Signal {
     pub content: SignalContent,
     /// Recognises a repeat, however its JSON is written, and also after an erasure.
     pub fingerprint: Fingerprint,
-    /// The caller.
     pub by: Arc<str>,
     /// When a node received it.
     pub received_at: Timestamp,
@@ -63,7 +62,6 @@ impl Signal {
 pub struct LateSignal {
     /// Whether it would have rejected the step.
     pub rejects: bool,
-    /// The caller.
     pub by: Arc<str>,
     /// When a node received it.
     pub received_at: Timestamp,

@@ -100,7 +100,6 @@ pub struct Sagas {
 }
 
 impl Sagas {
-    /// One of them.
     #[must_use]
     pub fn get(&self, id: SagaId) -> Option<&Arc<Saga>> {
         self.open.by_id.get(&id).or_else(|| self.ended.by_id.get(&id))

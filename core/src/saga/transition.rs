@@ -35,10 +35,7 @@ pub enum Refused {
     PastPivot,
     /// The command is for a saga that is stuck.
     #[error("the saga is {}, not stuck", status.into_str())]
-    NotStuck {
-        /// Its state.
-        status: Status,
-    },
+    NotStuck { status: Status },
     /// The command is for an earlier move.
     #[error("the saga is stuck at another step or message")]
     OtherMove,
@@ -55,7 +52,6 @@ pub enum Refused {
     KeyHeld {
         /// That saga.
         holder: SagaId,
-        /// Its state.
         status: Status,
         /// See [`Saga::is_rolling_back`].
         is_rolling_back: bool,
@@ -65,16 +61,10 @@ pub enum Refused {
     NotWaiting,
     /// The saga had begun to compensate before the signal came.
     #[error("the signal is too late: the saga compensates, or has done so")]
-    LateSignal {
-        /// Its state.
-        status: Status,
-    },
+    LateSignal { status: Status },
     /// The first signal of a step wins.
     #[error("the step has got another signal already")]
-    OtherSignal {
-        /// The saga's state.
-        status: Status,
-    },
+    OtherSignal { status: Status },
     /// A retry could complete a saga that its sender has cancelled.
     #[error("a caller has asked to abort the saga: abort it, or resolve it if its pivot has happened")]
     AbortPending,

@@ -147,7 +147,6 @@ pub struct Skip {
     pub reason: SkipReason,
 }
 
-/// A schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     pub name: ScheduleName,
@@ -258,7 +257,6 @@ pub struct Firing {
     pub definition: Arc<Definition>,
     /// When the run was due.
     pub date: Timestamp,
-    /// The id of the message.
     pub message: MessageId,
 }
 

@@ -83,7 +83,6 @@ pub struct Outbox {
     pub relays: usize,
     /// The report that the status rests on.
     pub report: RelayReportInput,
-    /// Its age.
     pub age: Duration,
     /// Another service whose relay reads the same table.
     pub shared_with: Option<ServiceName>,
@@ -153,7 +152,6 @@ impl Outboxes {
         })
     }
 
-    /// All that are known.
     pub fn iter(&self) -> impl Iterator<Item = (&ServiceName, Outbox)> {
         self.relays.keys().filter_map(|service| Some((service, self.get(service)?)))
     }

@@ -41,7 +41,6 @@ impl RefusedSender {
 /// The refusals of one sender with one code.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusalCount {
-    /// The sender.
     pub sender: RefusedSender,
     /// The number of the error code.
     pub code: u16,

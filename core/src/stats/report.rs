@@ -29,7 +29,6 @@ pub enum Range {
     #[default]
     #[strum(serialize = "15m")]
     QuarterHour,
-    /// An hour.
     #[strum(serialize = "1h")]
     Hour,
     /// 24 hours.
@@ -49,7 +48,6 @@ impl Range {
         }
     }
 
-    /// The number of steps.
     #[must_use]
     pub const fn steps(self) -> usize {
         match self {

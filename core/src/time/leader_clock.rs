@@ -9,7 +9,6 @@ use crate::id::NodeId;
 /// A voter's wall clock, as estimated for the moment of sampling (half the round trip added).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockSample {
-    /// The voter.
     pub node: NodeId,
     /// Its time.
     pub wall: Timestamp,
@@ -37,7 +36,6 @@ impl ClockSample {
 /// A voter whose wall clock is too far from the median to be counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SkewedClock {
-    /// The voter.
     pub node: NodeId,
     /// How far it is off, in milliseconds; positive if it is ahead.
     pub millis: i64,

@@ -16,9 +16,7 @@ pub const MAX_SUBSCRIBERS: usize = 100;
 /// A subscription, as the store knows it from its copies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SubscriptionId {
-    /// The topic.
     pub topic: ServiceName,
-    /// The subscriber.
     pub subscriber: ServiceName,
 }
 

@@ -79,10 +79,7 @@ pub enum BranchEnd {
     #[default]
     Open,
     /// Its answer makes no sense. It is asked again, slowly.
-    Stuck {
-        /// The answer.
-        reason: Arc<str>,
-    },
+    Stuck { reason: Arc<str> },
     /// It did as it was told.
     Done,
     /// It had decided by itself, and otherwise than the transaction, or in part.

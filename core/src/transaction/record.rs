@@ -82,8 +82,9 @@ pub enum Outcome {
 pub enum Reason {
     /// All voted yes, and it was asked to commit.
     AllAgreed,
-    /// A participant voted no.
-    VotedNo { branch: BranchId },
+    VotedNo {
+        branch: BranchId,
+    },
     TimedOut {
         /// The state in which its time ran out.
         during: Status,
@@ -94,7 +95,9 @@ pub enum Reason {
         by: Arc<str>,
     },
     /// The store no longer has one of its messages.
-    MessageLost { message: MessageId },
+    MessageLost {
+        message: MessageId,
+    },
 }
 
 /// The one decision on a transaction. It never changes.
@@ -141,7 +144,6 @@ pub enum Phase {
     },
 }
 
-/// A transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Transaction {
     pub id: TransactionId,

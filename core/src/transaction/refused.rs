@@ -13,28 +13,16 @@ pub enum Refused {
     Missing,
     /// Nothing can join any more.
     #[error("the transaction is {status}: nothing can join any more")]
-    NotActive {
-        /// Its current state.
-        status: Status,
-    },
+    NotActive { status: Status },
     /// Something joined in the meantime.
     #[error("the transaction is at version {current}")]
-    Version {
-        /// Its current version.
-        current: u64,
-    },
+    Version { current: u64 },
     /// The branch already exists, with another participant.
     #[error("branch {branch} already exists")]
-    BranchTaken {
-        /// The branch.
-        branch: BranchId,
-    },
+    BranchTaken { branch: BranchId },
     /// No such service is registered.
     #[error("no service {service} is registered")]
-    NoParticipant {
-        /// The service.
-        service: ServiceName,
-    },
+    NoParticipant { service: ServiceName },
     /// The transaction has no such branch.
     #[error("the transaction has no such branch")]
     NoBranch,

@@ -27,7 +27,6 @@ pub enum BranchState {
     Working,
     /// Prepared, and waiting.
     Prepared,
-    /// It only read.
     ReadOnly,
     Committed,
     /// Rolled back.

@@ -52,7 +52,6 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// One of them.
     #[must_use]
     pub fn get(&self, id: TransactionId) -> Option<&Arc<Transaction>> {
         self.by_id.get(&id)

@@ -36,7 +36,6 @@ pub struct Context {
     pub clock: Timestamp,
     /// The log entry.
     pub index: u64,
-    /// The entry's term.
     pub term: u64,
 }
 

@@ -106,7 +106,6 @@ pub const HUB_USER_AGENT: HeaderValue =
 /// One request.
 #[derive(Debug)]
 pub struct Call {
-    /// Its method.
     pub method: Method,
     /// Absolute, `http` or `https`.
     pub uri: Uri,
@@ -129,7 +128,6 @@ pub struct Call {
 /// The target's response. Redirects are not followed, but returned like any other response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallResponse {
-    /// HTTP status.
     pub status: u16,
     /// `Retry-After`, as received.
     pub retry_after: Option<String>,
@@ -146,7 +144,6 @@ pub struct CallResponse {
 /// A response that counts only if its body can be understood.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FullResponse {
-    /// The target's response.
     pub response: CallResponse,
     /// `Content-Type`, as received.
     pub content_type: Option<HeaderValue>,

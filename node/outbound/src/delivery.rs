@@ -33,7 +33,6 @@ const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 /// One attempt to deliver one message.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery<'a> {
-    /// The message.
     pub message: &'a Message,
     /// Number of the attempt, from 1.
     pub attempt: u32,
@@ -43,7 +42,6 @@ pub struct Delivery<'a> {
     pub service: &'a Service,
     /// The instance of the service that is called.
     pub instance: &'a Instance,
-    /// The current time.
     pub now: Moment,
     /// The [trace context](hub_core::trace) that the request carries.
     pub context: Option<&'a str>,

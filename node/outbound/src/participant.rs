@@ -23,11 +23,9 @@ use super::{Call, FullResponse, HUB_USER_AGENT, MAX_DRAINED_BODY, SendState};
 pub struct Callback<'a> {
     /// The transaction, as the cluster has agreed on it.
     pub transaction: &'a Transaction,
-    /// The participant to call.
     pub participant: &'a Participant,
     /// The call; `None` asks for its `status`.
     pub call: Option<transaction::Call>,
-    /// Its service.
     pub service: &'a Service,
     /// The instance of the service that is called.
     pub instance: &'a Instance,
@@ -35,7 +33,6 @@ pub struct Callback<'a> {
     pub epoch: u64,
     /// When the participant may ask for the outcome by itself.
     pub deadline: Timestamp,
-    /// The current time.
     pub now: Moment,
     /// The [trace context](hub_core::trace) that the request carries.
     pub context: &'a str,

@@ -34,9 +34,7 @@ const FRAME_END: u8 = b'E';
 pub struct Header {
     /// The version of the hub that made it.
     pub hub: String,
-    /// The cluster.
     pub cluster: Uuid,
-    /// Its generation.
     pub generation: u64,
     /// The date when it began.
     pub at: Timestamp,
@@ -69,7 +67,6 @@ impl Header {
 /// A state of a database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabasePosition {
-    /// Which database.
     pub id: Uuid,
     /// The server's version.
     pub server: String,
@@ -88,7 +85,6 @@ pub struct DatabasePosition {
 pub enum GroupName {
     /// Services, secrets, breakers, transactions.
     Control,
-    /// Messages.
     Messages,
 }
 
@@ -104,7 +100,6 @@ impl From<GroupName> for Group {
 /// The state of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// Which group.
     pub name: GroupName,
     /// Length in bytes.
     pub bytes: u64,

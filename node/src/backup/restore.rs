@@ -23,9 +23,7 @@ use crate::store_kind::StoreKind;
 /// The result of a restore.
 #[derive(Clone, Debug)]
 pub struct Restored {
-    /// The new cluster.
     pub cluster: Uuid,
-    /// Its node.
     pub node: NodeId,
     /// The time of the last change that its state has.
     pub last_change: Timestamp,

@@ -42,23 +42,17 @@ const MIN_SPARE_BYTES: u64 = 32 << 20;
 
 /// The sources of a backup.
 pub struct BackupPorts {
-    /// The control group.
     pub control: ControlGroup,
     /// The messages, if the nodes store them.
     pub messages: Option<(MessageGroup, Reader)>,
     /// Otherwise, the URL of their database.
     pub database: Option<ServerUrl>,
-    /// The control state.
     pub state: watch::Receiver<State>,
-    /// The data folder.
     pub folder: PathBuf,
     /// What must stay free on its disk.
     pub limit: Reloadable<DiskLimit>,
-    /// The cluster's generation.
     pub generation: u64,
-    /// This program's version.
     pub version: &'static str,
-    /// Time.
     pub clock: Arc<dyn Clock>,
     /// Gets the time of each backup that was sent whole.
     pub last_backup: IntGauge,
@@ -85,7 +79,6 @@ pub struct BackupSource {
 }
 
 impl BackupSource {
-    /// A new source.
     #[must_use]
     pub fn new(ports: BackupPorts) -> Self {
         Self { ports: Arc::new(ports), slot: Arc::new(Semaphore::new(1)) }

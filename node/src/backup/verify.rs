@@ -14,9 +14,7 @@ use crate::error::CodedError;
 /// The content of a backup.
 #[derive(Clone, Debug)]
 pub struct Summary {
-    /// The backup's description.
     pub header: Header,
-    /// Registered services.
     pub services: usize,
     /// Nodes of the cluster at that time.
     pub nodes: usize,
@@ -24,7 +22,6 @@ pub struct Summary {
     pub open_transactions: u64,
     /// Sagas that had not ended.
     pub open_sagas: usize,
-    /// Schedules.
     pub schedules: usize,
     /// The number of messages by status; `None` if a database stores them.
     pub messages: Option<Vec<(Status, u64)>>,

@@ -61,11 +61,8 @@ pub(crate) struct JoinRequest {
 /// The response to a node that was admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Joined {
-    /// Its id.
     pub node: NodeId,
-    /// The cluster.
     pub cluster: u128,
-    /// Its generation.
     pub generation: u64,
     /// The addresses of the nodes.
     pub nodes: Vec<(NodeId, String)>,
@@ -124,7 +121,6 @@ pub(crate) struct Bootstrapper<'a> {
     pub env: &'a dyn BootstrapEnv,
     /// How it introduces itself.
     pub request: &'a JoinRequest,
-    /// Time.
     pub clock: &'a dyn Clock,
     /// Where it listens for other nodes.
     pub listen: SocketAddr,

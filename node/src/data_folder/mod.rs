@@ -43,7 +43,6 @@ const LOCK_FILE: &str = "lock";
 /// The addresses of a running node, written once it has bound its ports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoints {
-    /// Its process id.
     pub pid: u32,
     /// Its id in the cluster.
     pub node_id: NodeId,

@@ -21,7 +21,6 @@ use crate::error::CodedError;
 /// The finding about one part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// Which part.
     pub part: &'static str,
     /// Its status: `ok`, `degraded` or `failing`.
     pub status: &'static str,

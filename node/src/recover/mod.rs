@@ -26,7 +26,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The result of a recovery.
 #[derive(Clone, Debug)]
 pub struct RecoveryReport {
-    /// The node.
     pub node: NodeId,
     /// The generation of the cluster after the recovery.
     pub generation: u64,
@@ -54,7 +53,6 @@ pub enum GroupOutcome {
     Recovered(RecoveredLog),
     /// The state cannot be read: the group starts empty.
     Lost {
-        /// The damage.
         damage: String,
         /// Where the old data is now, once it was moved.
         aside: Option<PathBuf>,

@@ -21,7 +21,6 @@ const TASK: TaskKind =
 /// Why this node accepts no writes, once another cluster has claimed its place.
 pub(crate) type FenceReason = watch::Receiver<Option<Arc<str>>>;
 
-/// Starts to watch.
 pub(crate) fn watch(
     context: &NodeContext,
     transport: &Transport,

@@ -15,7 +15,6 @@ const TASK: TaskKind = TaskKind {
     on_cancel: OnCancel::Drop,
 };
 
-/// Starts watching.
 pub(crate) fn watch(context: &NodeContext, mut state: watch::Receiver<State>) {
     context.tasks.spawn_once(TASK, |_| async move {
         loop {

@@ -27,7 +27,6 @@ fn can_finish(state: &State) -> bool {
         && state.too_old_for(Formats::NEWEST).next().is_none()
 }
 
-/// Starts watching.
 pub(crate) fn watch(context: &NodeContext, groups: &Groups) {
     let (setting, mut automatic) = watch::channel(false);
     context

@@ -86,7 +86,6 @@ fn ca_file_error(error: &redis::ClientError) -> CodedError {
     CodedError::new(code::CONFIG, format!("redis.ca_file: {error}"))
 }
 
-/// The configured rates.
 #[must_use]
 pub(crate) fn rates(limits: &Limits) -> Rates {
     Rates {

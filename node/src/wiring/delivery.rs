@@ -28,9 +28,7 @@ const fn task(name: &'static str) -> TaskKind {
 
 /// The ports of the workers.
 pub(crate) struct Ports {
-    /// This node.
     pub node: NodeId,
-    /// The control state.
     pub state: watch::Receiver<State>,
     /// Proposes commands, such as changes of an instance's health.
     pub control: Arc<dyn Replicator<Command, Reply>>,
@@ -38,7 +36,6 @@ pub(crate) struct Ports {
     pub cluster: Arc<dyn ClusterControl>,
     /// The other nodes, for their knowledge of instances.
     pub health_peers: Arc<dyn HealthPeers>,
-    /// The messages.
     pub store: Arc<dyn MessageStore>,
     /// The log of operator actions.
     pub audit: Arc<dyn AuditLog>,

@@ -224,7 +224,6 @@ impl Node {
         self.context.clock.now()
     }
 
-    /// The background tasks.
     #[must_use]
     pub fn tasks(&self) -> Tasks {
         self.context.tasks.clone()

@@ -33,13 +33,11 @@ const MAX_LABELS: usize = 1_000;
 
 /// The ports of the gauges.
 pub struct Ports {
-    /// The message store.
     pub store: Arc<dyn MessageStore>,
     /// Their ordering keys.
     pub queue: Arc<dyn ConsumerQueue>,
     /// The leadership of the group that reports for the cluster.
     pub leadership: watch::Receiver<LeaderView>,
-    /// The control state.
     pub control_state: StateReceiver,
     /// The source of time.
     pub clock: Arc<dyn Clock>,

@@ -46,19 +46,16 @@ pub(super) enum StepError {
 /// The ports and settings of a driver.
 #[derive(Clone)]
 pub struct Ports {
-    /// The control state.
     pub control_state: StateReceiver,
     /// Proposes commands, and names the leader.
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// Holds back what the copy of the control state does not have yet.
     pub copy: Arc<dyn CopyBarrier>,
-    /// The message store.
     pub store: Arc<dyn MessageStore>,
     /// Their states.
     pub queue: Arc<dyn ConsumerQueue>,
     /// The age at which a message becomes a dead letter, unless its target says otherwise.
     pub max_age: Reloadable<Duration>,
-    /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Counts the traffic.
     pub stats: Recorder,

@@ -321,10 +321,8 @@ fn check_log_coverage(
     }
 }
 
-/// Status of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// The group's name.
     pub group: Arc<str>,
     /// The leader, and whether it is this node.
     pub leadership: Leadership,
@@ -338,7 +336,6 @@ pub struct GroupStatus {
     pub purged_index: u64,
     /// Index of the last entry in a durable checkpoint on this node.
     pub snapshot_index: u64,
-    /// Voting members.
     pub voters: Vec<NodeId>,
     /// Members that do not vote.
     pub learners: Vec<NodeId>,

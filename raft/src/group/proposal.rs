@@ -73,8 +73,10 @@ impl WriteState {
 /// How a proposal ended.
 #[derive(Debug)]
 pub(super) enum ProposalOutcome {
-    /// Applied.
-    Applied { index: u64, reply: Bytes },
+    Applied {
+        index: u64,
+        reply: Bytes,
+    },
     /// Certainly not written.
     Rejected(ProposeError),
     /// Certainly not written: this node does not lead. Only for proposals that another node forwarded here.
@@ -83,7 +85,6 @@ pub(super) enum ProposalOutcome {
     Indeterminate(String),
 }
 
-/// One proposal.
 #[derive(Debug)]
 pub(super) struct Proposal<C> {
     pub(super) submitted: Submitted<C>,

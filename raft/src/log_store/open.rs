@@ -73,7 +73,6 @@ pub enum OpenError {
     /// The consensus layer did not start.
     #[error("group {group} did not start: {reason}")]
     Start {
-        /// The group's name.
         group: String,
         /// Why it could not start.
         reason: String,

@@ -29,7 +29,6 @@ pub struct JoinRequest {
     pub raft_addr: String,
     /// Base URL of its REST interface.
     pub rest_url: String,
-    /// Its software version.
     pub version: String,
     /// True if the node stores its messages in a database, false if it uses the group `messages`.
     pub database: bool,
@@ -40,11 +39,8 @@ pub struct JoinRequest {
 /// The answer to a node that was admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinResponse {
-    /// Its id.
     pub node: NodeId,
-    /// The cluster.
     pub cluster: u128,
-    /// The cluster's generation.
     pub generation: u64,
     /// The nodes and their addresses.
     pub nodes: Vec<(NodeId, String)>,
@@ -104,7 +100,6 @@ pub enum JoinError {
 /// Sends requests to a cluster from outside it.
 #[derive(Clone, Debug)]
 pub struct JoinClient {
-    /// The key of the cluster.
     pub key: ClusterKey,
     /// Encrypts the traffic between nodes.
     pub tls: Arc<Tls>,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use hub_core::id::NodeId;
 use parking_lot::RwLock;
 
-/// The addresses of one node.
 #[derive(Debug, Default)]
 struct NodeAddresses {
     /// From the replicated state. It may be stale: after a move it changes only once there is a leader.
@@ -21,7 +20,6 @@ impl NodeAddresses {
     }
 }
 
-/// The address book of one node.
 #[derive(Debug, Default)]
 pub(super) struct AddressBook(RwLock<HashMap<NodeId, NodeAddresses>>);
 

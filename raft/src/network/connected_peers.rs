@@ -14,7 +14,6 @@ pub(super) struct ConnectedPeer {
     pub(super) cancel: CancellationToken,
 }
 
-/// The connected nodes.
 pub(crate) struct ConnectedPeers {
     pub(super) nodes: Mutex<HashMap<NodeId, ConnectedPeer>>,
     /// Changes when the last connection from a node has ended.

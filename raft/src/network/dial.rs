@@ -25,7 +25,6 @@ pub(super) enum TrafficClass {
     Append,
     /// Heartbeats, votes and transfers.
     Heartbeat,
-    /// Snapshots.
     Snapshot,
     /// Forwarded proposals, reads, and everything else.
     Unary,

@@ -17,9 +17,7 @@ const INVITE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Sent by a cluster that expects one of its members here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invitation {
-    /// The cluster's id.
     pub cluster: u128,
-    /// Its name.
     pub name: String,
     /// The member that should be here.
     pub node: NodeId,

@@ -2,7 +2,6 @@
 
 use aws_lc_rs::hmac;
 
-/// One secret.
 #[derive(Clone)]
 pub(super) struct Secret(hmac::Key);
 

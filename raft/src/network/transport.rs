@@ -43,12 +43,10 @@ const REJECTION_BACKOFF: Duration = Duration::from_millis(250);
 pub struct TransportOptions {
     /// The key shared by all nodes.
     pub key: ClusterKey,
-    /// The cluster's id.
     pub cluster: u128,
     /// The cluster's generation: starts at 1 and increases with every recovery. Nodes from an earlier
     /// generation are refused.
     pub generation: u64,
-    /// This node's id.
     pub node: NodeId,
     /// This node's software version, for status.
     pub version: Arc<str>,
@@ -408,13 +406,11 @@ impl TransportInner {
 }
 
 impl Transport {
-    /// This node's id.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.inner.node
     }
 
-    /// The cluster's id.
     #[must_use]
     pub fn cluster(&self) -> u128 {
         self.inner.cluster
@@ -483,7 +479,6 @@ impl Transport {
         &self.inner.headroom
     }
 
-    /// The cluster's generation.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.inner.generation

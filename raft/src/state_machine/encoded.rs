@@ -33,9 +33,10 @@ pub(crate) struct ApplyOutput {
 
 /// Why entries could not be applied.
 pub(crate) enum ApplyError {
-    /// An entry is unreadable.
-    Unreadable { index: u64, error: CodecError },
-    /// The machine failed.
+    Unreadable {
+        index: u64,
+        error: CodecError,
+    },
     Failed(StateMachineError),
     /// The machine broke its contract.
     ReplyCountMismatch(&'static str),

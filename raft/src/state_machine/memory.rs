@@ -96,7 +96,6 @@ impl<M: MemoryMachine> Clone for View<M> {
 }
 
 impl<M: MemoryMachine> View<M> {
-    /// The current state.
     #[must_use]
     pub fn view(&self) -> M::View {
         self.published.borrow().view.clone()

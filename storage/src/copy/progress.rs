@@ -3,9 +3,7 @@
 /// The source of a copy: the messages in this node's database after this log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// The node's cluster.
     pub cluster: u128,
-    /// The node.
     pub node: u64,
     /// The last entry that its database has applied.
     pub entry: u64,
@@ -18,13 +16,11 @@ pub struct CopyProgress {
     pub(crate) seq: i64,
     /// Idempotency keys read.
     pub(crate) keys_read: u64,
-    /// Messages.
     pub messages: u64,
     /// Of these, those still to be delivered.
     pub open: u64,
     /// Of these, dead letters.
     pub dead_letters: u64,
-    /// Attempts.
     pub attempts: u64,
     /// Idempotency keys that are still valid.
     pub keys: u64,
@@ -33,7 +29,6 @@ pub struct CopyProgress {
 /// The size of the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SourceTotals {
-    /// Messages.
     pub messages: u64,
     /// Of these, those still to be delivered.
     pub open: u64,

@@ -57,9 +57,7 @@ pub enum Error {
     Statement(String),
 }
 
-/// PostgreSQL's `undefined_table`.
 const UNDEFINED_TABLE: &str = "42P01";
-/// PostgreSQL's `untranslatable_character`.
 const UNTRANSLATABLE_CHARACTER: &str = "22P05";
 /// PostgreSQL's `raise_exception` and `restrict_violation`, and `SQLITE_CONSTRAINT_TRIGGER`.
 const TRIGGER_REFUSALS: [&str; 3] = ["P0001", "23001", "1811"];

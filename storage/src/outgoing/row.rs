@@ -16,7 +16,6 @@ pub struct RowId {
     pub key_hex: String,
 }
 
-/// A row to send.
 #[derive(Clone, Debug)]
 pub struct Row {
     pub id: RowId,

@@ -35,7 +35,6 @@ const PRUNE: &str = "WITH old AS MATERIALIZED (SELECT a.id FROM audit a \
       WHERE a.id < hub_id_at(hub_now() - $1 * interval '1 millisecond') ORDER BY a.id LIMIT $2 FOR UPDATE SKIP LOCKED), \
      gone AS (DELETE FROM audit a USING old o WHERE a.id = ANY (ARRAY[o.id]) RETURNING 1) SELECT count(*) FROM gone";
 
-/// A row of `audit`.
 struct AuditRow<'a> {
     id: Uuid,
     at: i64,

@@ -90,14 +90,12 @@ impl CounterShards {
     }
 }
 
-/// One target's counters.
 pub(super) async fn for_target(inner: &Inner, target: &ServiceName) -> Result<Backlog, PgError> {
     let query = || sqlx::query(SUM_ONE).bind(inner.expiry_scanner.floor()).bind(target.as_str());
     let rows = inner.reads.read("reading a backlog", inner.default_deadline(), query).await?;
     rows.first().map_or_else(|| Ok(Backlog::default()), read_backlog)
 }
 
-/// All targets' counters.
 pub(super) async fn for_all_targets(inner: &Inner) -> Result<Vec<(ServiceName, Backlog)>, PgError> {
     let query = || sqlx::query(SUM_ALL).bind(inner.expiry_scanner.floor());
     let rows = inner.reads.read("reading the backlogs", inner.default_deadline(), query).await?;

@@ -8,7 +8,6 @@ use hub_core::message::{DeadReason, Priority};
 /// A message to publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outgoing {
-    /// Its id.
     pub id: MessageId,
     /// The service whose queue receives it.
     pub target: ServiceName,
@@ -19,7 +18,6 @@ pub struct Outgoing {
 /// A message that became a dead letter while it waited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetterNotice {
-    /// Its id.
     pub id: MessageId,
     /// The service that it was for.
     pub target: ServiceName,

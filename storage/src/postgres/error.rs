@@ -5,7 +5,6 @@ use std::time::Instant;
 use hub_core::port::StoreError;
 use sqlx::{Executor, PgConnection, SqlSafeStr};
 
-/// A failure.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PgError {
     /// No connection could be made. Nothing was sent.
@@ -30,7 +29,6 @@ pub(super) enum PgError {
     Indeterminate {
         /// What the hub was doing.
         during: &'static str,
-        /// The reason.
         reason: String,
     },
     /// The answer cannot be understood.

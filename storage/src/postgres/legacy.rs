@@ -57,11 +57,8 @@ impl From<sqlx::Error> for LegacyError {
 pub struct LegacyMessage {
     /// Its primary key.
     pub id: Uuid,
-    /// The sending service.
     pub sender_service: Option<String>,
-    /// The target service.
     pub target_service: Option<String>,
-    /// The type.
     pub message_type: Option<String>,
     /// JSON text.
     pub content: Option<String>,

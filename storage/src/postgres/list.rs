@@ -118,7 +118,6 @@ async fn run(
     }
 }
 
-/// The SQL for a scan.
 struct ScanSql {
     /// Text before the statement.
     prefix: &'static str,

@@ -67,7 +67,6 @@ pub struct Ports {
     pub publisher: Option<Arc<dyn BrokerPublisher>>,
     /// The control state, which decides whether the message of a saga may be delivered. Without it, all may.
     pub control: Option<Arc<dyn ControlReader>>,
-    /// Metrics of the database.
     pub metrics: Metrics,
 }
 

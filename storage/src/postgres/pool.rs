@@ -151,7 +151,6 @@ struct Verification {
     at: Instant,
 }
 
-/// A connection.
 pub(super) struct PooledConnection {
     pub(super) connection: PgConnection,
     pub(super) in_transaction: bool,

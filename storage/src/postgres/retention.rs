@@ -75,7 +75,6 @@ impl Passes {
     }
 }
 
-/// The result of [`prune`].
 pub(super) struct Pruned {
     pub(super) count: u32,
     /// Whether the next call should follow at once.

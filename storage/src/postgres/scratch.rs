@@ -43,7 +43,6 @@ impl ScratchDatabase {
         Ok(Self { server, name, url, may_exist: AtomicBool::new(false) })
     }
 
-    /// Its URL.
     #[must_use]
     pub fn url(&self) -> SecretString {
         self.url.clone()

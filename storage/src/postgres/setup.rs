@@ -48,7 +48,6 @@ pub enum SetupError {
     Unreachable {
         /// Host and port.
         address: String,
-        /// The reason.
         reason: String,
     },
     /// The user, password or database name is wrong.

@@ -66,9 +66,7 @@ pub enum TakeoverError {
 pub struct StoredCopy {
     /// The id of the database.
     pub database: Uuid,
-    /// Its description.
     pub header: CopyHeader,
-    /// Its root record.
     pub root: EncryptedRecord,
     /// The other records.
     pub records: Vec<EncryptedRecord>,

@@ -13,10 +13,8 @@ use super::error::Error;
 use super::options::Options;
 use super::queue_name::QueueKind;
 
-/// The queues of one service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceQueues {
-    /// The service.
     pub service: ServiceName,
     /// The name of the queue for work.
     pub work_name: String,
@@ -154,7 +152,6 @@ impl Admin {
         }
     }
 
-    /// Closes the connection.
     pub async fn close(self) {
         connection::close(&self.connection).await;
     }

@@ -116,7 +116,6 @@ impl Shared {
         }
     }
 
-    /// Acknowledges deliveries.
     pub(super) fn acknowledge(&self, tags: impl IntoIterator<Item = AckTag>) {
         for tag in tags {
             // As with envelopes, the service holds the receiver.

@@ -48,7 +48,6 @@ pub(super) struct ConsumerChannels {
     pending_acks: FuturesUnordered<BoxFuture<'static, lapin::Result<u32>>>,
 }
 
-/// A new consumer.
 pub(super) struct StartedConsumer {
     channel: Channel,
     shared: bool,

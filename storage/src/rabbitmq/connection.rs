@@ -48,7 +48,6 @@ pub(super) async fn connect(
     }
 }
 
-/// Opens a channel.
 pub(super) async fn channel(connection: &Connection) -> Result<Channel, Error> {
     with_timeout("open a channel", connection.create_channel()).await
 }

@@ -17,7 +17,6 @@ use super::queue_name::QueueKind;
 pub struct QueueDepth {
     /// Messages ready to be consumed.
     pub messages: u32,
-    /// Number of consumers.
     pub consumers: u32,
 }
 

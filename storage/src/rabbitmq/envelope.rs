@@ -97,7 +97,6 @@ impl Payload {
         }
     }
 
-    /// The AMQP properties.
     pub(super) fn properties(&self) -> BasicProperties {
         let properties = BasicProperties::default()
             .with_delivery_mode(PERSISTENT)

@@ -21,9 +21,7 @@ pub enum Error {
     /// The user lacks a permission.
     #[error("the broker does not permit to {during} {queue}")]
     Permission {
-        /// The operation.
         during: &'static str,
-        /// The queue.
         queue: String,
         /// The broker's answer.
         #[source]
@@ -32,7 +30,6 @@ pub enum Error {
     /// The queue exists, but with different arguments from those that the hub needs.
     #[error("queue {queue} exists with other arguments")]
     Arguments {
-        /// The queue.
         queue: String,
         /// The broker's answer.
         #[source]
@@ -40,10 +37,7 @@ pub enum Error {
     },
     /// The queue exists but accepts nothing: most of the nodes that hold it are unavailable.
     #[error("queue {queue} does not answer: too many of the broker's nodes that hold it are unavailable")]
-    QueueUnavailable {
-        /// The queue.
-        queue: String,
-    },
+    QueueUnavailable { queue: String },
     /// The virtual host, the user or the node has reached its limit of queues, channels or connections.
     #[error("a limit of the broker is reached")]
     Limit(#[source] lapin::Error),
@@ -53,9 +47,7 @@ pub enum Error {
     /// Anything else.
     #[error("the broker failed to {during}")]
     Broker {
-        /// The operation.
         during: &'static str,
-        /// The cause.
         #[source]
         source: lapin::Error,
     },

@@ -96,7 +96,6 @@ pub(super) fn parse_uri(url: &ServerUrl) -> Result<AMQPUri, Error> {
 pub struct Ports {
     /// This node's id, for the names of its connections.
     pub node: NodeId,
-    /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The source of randomness, for jitter.
     pub ids: Arc<dyn IdSource>,

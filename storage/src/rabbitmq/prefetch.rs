@@ -66,7 +66,6 @@ impl PrefetchBuffer {
     }
 }
 
-/// A claimed message.
 #[derive(Debug)]
 struct ClaimedMessage {
     target: ServiceName,
@@ -87,9 +86,7 @@ struct State {
 /// Messages of one target that this node does not want.
 #[derive(Debug)]
 pub(super) struct Evicted {
-    /// The target.
     pub(super) target: ServiceName,
-    /// The messages.
     pub(super) ids: Vec<MessageId>,
     /// The deliveries to acknowledge.
     pub(super) tags: Vec<AckTag>,

@@ -16,7 +16,6 @@ const ESCAPE: char = '=';
 #[serde(transparent)]
 pub struct Prefix(String);
 
-/// The prefix is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("must be 1 to 64 characters of a-z, A-Z, 0-9, '_' and '-'")]
 pub struct PrefixError;

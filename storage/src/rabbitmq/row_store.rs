@@ -19,7 +19,6 @@ pub const PUBLISH_GRACE: Duration = Duration::from_secs(25);
 /// Counts of one target's unclaimed rows that nodes have reserved for publishing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingPublishes {
-    /// The target.
     pub target: ServiceName,
     /// The number of such rows.
     pub total: u32,
@@ -27,12 +26,9 @@ pub struct PendingPublishes {
     pub overdue: u32,
 }
 
-/// A row to claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowClaimRequest {
-    /// The message's id.
     pub id: MessageId,
-    /// The duration of the claim.
     pub claim_duration: Duration,
     /// The row is left if the earlier claims for its target have reached this size.
     pub max_bytes: u64,

@@ -25,7 +25,6 @@ use super::topology::Topology;
 
 /// The backoff after the first failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
-/// The longest backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// A connection that lasted this long was healthy: the next failure counts as the first.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);

@@ -21,7 +21,6 @@ const UNUSABLE_RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The same for a silent queue, which usually recovers by itself.
 const UNAVAILABLE_RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// A queue.
 type QueueKey = (QueueKind, ServiceName);
 
 type TopologyCheck = BoxFuture<'static, Result<(), Error>>;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use redis::{ErrorKind, RedisError, ServerErrorKind};
 
-/// An error of Redis.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No answer in time.

@@ -15,7 +15,6 @@ use crate::memory::LocalCache;
 /// The address of the cache, and how long to wait for it.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The Redis server.
     pub endpoint: Endpoint,
     /// The URL of the endpoint, to read it again if the login is refused.
     pub url: Option<ServerUrl>,
@@ -33,7 +32,6 @@ pub struct Options {
 
 /// The ports that the cache depends on.
 pub struct Ports {
-    /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The source of randomness.
     pub ids: Arc<dyn IdSource>,

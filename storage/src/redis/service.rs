@@ -85,7 +85,6 @@ impl Inner {
         std::mem::replace(&mut *current, mode)
     }
 
-    /// Switches to Redis.
     fn switch_to_shared(&self) {
         self.set_mode(CacheMode::Shared);
         tracing::info!(

@@ -13,7 +13,6 @@ use super::error::DbError;
 /// Maximum number of rows in one statement.
 const MAX_ROWS: usize = 64;
 
-/// A query with its arguments.
 pub(super) type Query = sqlx::query::Query<'static, Sqlite, SqliteArguments>;
 
 /// A statement whose middle part repeats once for each row.

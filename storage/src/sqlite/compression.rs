@@ -20,7 +20,6 @@ const LEVEL: i32 = 1;
 pub struct CompressedContent {
     /// The size of the content.
     pub original_bytes: u32,
-    /// The frame.
     pub frame: Bytes,
 }
 

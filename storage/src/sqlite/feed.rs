@@ -47,13 +47,11 @@ struct Reservation {
     holds_slot: bool,
 }
 
-/// A request for claims.
 #[derive(Default)]
 struct ClaimRequest {
     term: u64,
     /// The granted claims, once the request is applied.
     granted: Vec<Claim>,
-    /// Their messages.
     messages: HashMap<MessageId, Message>,
     details: HashMap<MessageId, GrantDetails>,
     applied: bool,

@@ -32,7 +32,6 @@ const MAX_WAL_PAGES: i64 = 16_000;
 
 const DURING: &str = "writing back to the database file";
 
-/// The result of a checkpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct CheckpointResult {
     /// Pages in the log.

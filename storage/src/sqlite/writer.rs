@@ -98,7 +98,6 @@ pub(super) struct State {
     spool: Weak<Mutex<Spool>>,
 }
 
-/// An open transaction.
 struct OpenTransaction {
     /// The number of its first batch of entries.
     first_batch: u64,

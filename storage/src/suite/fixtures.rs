@@ -87,7 +87,6 @@ impl Clock for RealClock {
     }
 }
 
-/// Sequential ids.
 #[derive(Debug, Default)]
 pub struct SequentialIds {
     next: AtomicU64,

@@ -122,14 +122,10 @@ impl From<StoreError> for Failure {
     }
 }
 
-/// The result of a case.
 pub type CaseResult = Result<(), Failure>;
-/// A running case.
 pub type CaseFuture<'a> = Pin<Box<dyn Future<Output = CaseResult> + Send + 'a>>;
 
-/// One case.
 pub struct Case {
-    /// Its name.
     pub name: &'static str,
     /// Runs it on a fresh harness.
     pub run: for<'a> fn(&'a Harness) -> CaseFuture<'a>,
@@ -168,7 +164,6 @@ macro_rules! list {
     };
 }
 
-/// All cases.
 #[must_use]
 pub fn cases() -> Vec<Case> {
     list![

@@ -16,13 +16,9 @@ use super::{CaseResult, Failure, ManualClock, ensure, ensure_eq};
 /// A projected breaker, as read by another program.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProjectedBreaker {
-    /// The service's name.
     pub service: String,
-    /// Its state.
     pub state: String,
-    /// Its epoch.
     pub epoch: u64,
-    /// Its reason.
     pub reason: Option<String>,
     /// The time of its last failure.
     pub last_failure: Timestamp,
@@ -45,18 +41,14 @@ pub struct ProjectionHarness {
     pub wipe: Arc<dyn Fn() -> ExternalOp<()> + Send + Sync>,
 }
 
-/// A running case.
 pub type CaseFuture<'a> = Pin<Box<dyn Future<Output = CaseResult> + Send + 'a>>;
 
-/// One case.
 pub struct Case {
-    /// Its name.
     pub name: &'static str,
     /// Runs the case. There must be no projections yet.
     pub run: for<'a> fn(&'a ProjectionHarness) -> CaseFuture<'a>,
 }
 
-/// All cases.
 #[must_use]
 pub fn cases() -> Vec<Case> {
     macro_rules! list {

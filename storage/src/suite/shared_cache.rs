@@ -30,12 +30,9 @@ pub struct Nodes {
     pub keeps: bool,
 }
 
-/// A running case.
 pub type CaseFuture<'a> = Pin<Box<dyn Future<Output = CaseResult> + Send + 'a>>;
 
-/// One case.
 pub struct Case {
-    /// Its name.
     pub name: &'static str,
     /// Runs it on fresh nodes.
     pub run: for<'a> fn(&'a Nodes) -> CaseFuture<'a>,
@@ -47,7 +44,6 @@ macro_rules! list {
     };
 }
 
-/// All cases.
 #[must_use]
 pub fn cases() -> Vec<Case> {
     list![

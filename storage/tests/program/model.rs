@@ -110,7 +110,6 @@ async fn records(machine: &SqliteMachine, entries: &[Entry<Command>]) -> Vec<Opt
     all
 }
 
-/// Their summaries.
 async fn summaries(machine: &SqliteMachine, entries: &[Entry<Command>]) -> HashMap<MessageId, Summary> {
     let ids: Vec<_> =
         records(machine, entries).await.into_iter().flatten().map(|record| record.message.id).collect();

@@ -29,18 +29,14 @@ impl fmt::Display for FileSystem {
 pub struct InterfaceTraffic {
     /// `eth0`, `lo`, …
     pub name: String,
-    /// Bytes received.
     pub received: i64,
-    /// Bytes sent.
     pub sent: i64,
 }
 
 /// Who listens on a port, as far as this process may see.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PortOwner {
-    /// This process.
     Process {
-        /// Its id.
         pid: i32,
         /// The name of its program, if that can be read.
         name: Option<String>,

@@ -17,7 +17,6 @@ pub struct BrokerAdmin<'a> {
 /// A queue, as the broker lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queue {
-    /// Its name.
     pub name: String,
     /// Its type, such as `quorum`.
     pub kind: String,
@@ -108,13 +107,11 @@ impl<'a> BrokerAdmin<'a> {
         self.list("~w", "lists:map(fun erlang:phash2/1, rabbit_connection_tracking:list(Host))").await
     }
 
-    /// Closes all connections.
     pub async fn close_connections(&self) -> anyhow::Result<()> {
         let all = "rabbit_connection_tracking:list(Host)";
         self.change(&format!(r#"rabbit_connection_tracking:close_connections({all}, "bye", 0)"#)).await
     }
 
-    /// The queues.
     pub async fn queues(&self) -> anyhow::Result<Vec<Queue>> {
         let print = r#"lists:foreach(
             fun([{name, Name}, {type, Type}, {messages_ready, Ready}]) ->

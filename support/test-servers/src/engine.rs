@@ -23,7 +23,6 @@ use tokio::sync::OnceCell;
 /// Maximum number of attempts to freeze a container that writes to its disk all the time.
 const MAX_PAUSE_ATTEMPTS: u32 = 1_000;
 
-/// The Docker engine.
 pub(crate) struct Engine(Docker);
 
 impl Engine {

@@ -7,7 +7,6 @@ pub(crate) const LOGIN: &str = "message_hub";
 /// name.
 pub(crate) const NODE: &str = "rabbit@localhost";
 
-/// The kind of server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// PostgreSQL 17, or the version in [`crate::POSTGRES_VERSION`].

@@ -28,7 +28,6 @@ const MAX_ATTEMPTS: usize = 5;
 /// The label with the port on loopback.
 pub(crate) const PORT_LABEL: &str = "message-hub.port";
 
-/// A container to start.
 pub(crate) struct ContainerSpec<'a> {
     kind: Kind,
     owner: &'a Owner,

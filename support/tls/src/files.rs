@@ -21,7 +21,6 @@ pub struct Files {
 pub struct FileError {
     /// Its setting, without the section.
     pub setting: &'static str,
-    /// The file.
     pub path: PathBuf,
     /// What is wrong with the file.
     pub cause: Cause,

@@ -15,7 +15,6 @@ pub type ChannelBinding = Vec<u8>;
 
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-message-hub-nodes";
 
-/// A connection.
 #[derive(Debug)]
 pub enum Stream {
     /// Plain TCP.
@@ -25,7 +24,6 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// Its protocol.
     #[must_use]
     pub const fn protocol(&self) -> WireProtocol {
         match self {

@@ -81,7 +81,6 @@ impl Harness {
         Ok(Self { cluster, servers, receiver, ledger, load: None, faults: Vec::new() })
     }
 
-    /// Starts the load.
     pub(crate) fn start_load(&mut self) -> anyhow::Result<()> {
         let sizes = sizes::current();
         let pace = (sizes.senders, sizes.pace);

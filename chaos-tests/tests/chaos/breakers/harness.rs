@@ -22,7 +22,6 @@ use serde_json::{Value, json};
 
 use super::view::{Breaker, Events, Message};
 
-/// The target that fails.
 pub(super) const FAILING: &str = "sick";
 /// The other target.
 pub(super) const HEALTHY: &str = "well";

@@ -12,11 +12,9 @@ use serde_json::{Value, json};
 use super::harness::{FAILING, HEALTHY, Harness, Store, TRANSITION_TIMEOUT, print_line};
 use super::view::Breaker;
 
-/// Messages in a batch.
 const BATCH: usize = 1_000;
 /// Registrations or heartbeats in parallel.
 const CONCURRENCY: usize = 32;
-/// Instances of a service.
 const INSTANCES: usize = 10;
 /// Seconds between two checks of an instance, or two of its heartbeats.
 const INTERVAL: u64 = 10;

@@ -142,7 +142,6 @@ async fn abort_at_the_pivot(job: &Job<'_>, round: usize) -> anyhow::Result<()> {
 /// A checkout that has not started. All those of a job have the job's key as their saga key.
 struct Draft<'a> {
     job: &'a Job<'a>,
-    /// Its idempotency key.
     key: String,
     /// The step whose wait soon times out.
     short_wait: Option<&'static str>,

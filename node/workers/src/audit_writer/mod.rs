@@ -28,7 +28,6 @@ const MAX_BATCH_SIZE: usize = 500;
 
 /// The ports of the audit writer.
 pub struct Ports {
-    /// The control state.
     pub state: watch::Receiver<State>,
     /// The leader of `control`.
     pub leadership: watch::Receiver<LeaderView>,

@@ -13,7 +13,6 @@ use crate::labels::Labels;
 /// Maximum number of targets with a label of their own.
 const MAX_LABELS: usize = 1_000;
 
-/// The metrics of breakers.
 #[derive(Debug)]
 pub(super) struct Metrics {
     rejected: IntCounterVec,

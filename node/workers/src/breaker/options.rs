@@ -25,9 +25,7 @@ pub struct Options {
 
 /// What breakers need.
 pub struct Ports {
-    /// This node.
     pub node: NodeId,
-    /// The control state.
     pub control_state: StateReceiver,
     /// Where commands are proposed.
     pub control: Arc<dyn Replicator<Command, Reply>>,

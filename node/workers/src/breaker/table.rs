@@ -656,7 +656,6 @@ impl Shared {
         }
     }
 
-    /// Takes the requested probes.
     pub(super) fn take_probe_requests(&self) -> Vec<(ServiceName, u64)> {
         std::mem::take(&mut self.table.lock().probe_requests)
     }

@@ -12,9 +12,7 @@ use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// Advances hub time whenever an entry is applied.
 pub struct ClockFollower {
-    /// The control state.
     pub state: watch::Receiver<State>,
-    /// The clock to advance.
     pub clock: Arc<HubClock>,
 }
 

@@ -30,11 +30,9 @@ pub trait PeerClocks: Send + Sync + 'static {
 
 /// Samples the clocks of the cluster, and adjusts hub time.
 pub struct ClockSampler {
-    /// This node.
     pub node: NodeId,
     /// The hub time to adjust.
     pub clock: Arc<HubClock>,
-    /// The other nodes.
     pub peers: Arc<dyn PeerClocks>,
     /// The control state, for its newest time and its members.
     pub state: watch::Receiver<State>,

@@ -49,19 +49,15 @@ const EXHAUSTED: SettleOutcome = SettleOutcome::Dead(DeadReason::Exhausted);
 
 /// The ports and settings of the consumers' side of a node.
 pub struct Ports {
-    /// The store.
     pub queue: Arc<dyn ConsumerQueue>,
-    /// The control state.
     pub control_state: StateReceiver,
     /// Proposes commands.
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// Retries after the first attempt, unless the message or the service says otherwise.
     pub max_retries: Reloadable<u8>,
-    /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Random numbers.
     pub ids: Arc<dyn IdSource>,
-    /// The metrics of delivery.
     pub metrics: Arc<Metrics>,
     /// Counts the traffic.
     pub stats: Recorder,

@@ -48,7 +48,6 @@ enum CopyError {
 
 /// The ports and settings of the writer.
 pub struct Ports {
-    /// The control state.
     pub control_state: StateReceiver,
     /// Names the leader.
     pub control: Arc<dyn Replicator<Command, Reply>>,
@@ -56,11 +55,9 @@ pub struct Ports {
     pub store: Arc<dyn ControlCopyStore>,
     /// Without a key, there is no copy.
     pub key: Option<Arc<CopyKey>>,
-    /// The cluster's generation.
     pub generation: u64,
     /// Another cluster whose copy this one may overwrite.
     pub accepted: Option<Uuid>,
-    /// The clock.
     pub clock: Arc<dyn Clock>,
 }
 

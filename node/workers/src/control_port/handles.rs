@@ -11,10 +11,8 @@ use super::watcher::GroupWatch;
 /// How often to check whether there still is a majority.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// One group.
 #[derive(Clone)]
 pub struct GroupHandle {
-    /// Its name.
     pub group: Group,
     /// Reads its status and transfers its leadership.
     pub admin: Arc<dyn GroupAdmin>,

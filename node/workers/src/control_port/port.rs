@@ -64,19 +64,14 @@ pub type StoreChecks = Arc<dyn Fn() -> Vec<Check> + Send + Sync>;
 
 /// The parts that the port is built from.
 pub struct ControlPortParts {
-    /// This node.
     pub node: NodeId,
-    /// The cluster's generation.
     pub generation: u64,
-    /// The control state.
     pub state: watch::Receiver<State>,
     /// Proposes control commands.
     pub proposals: Arc<dyn Replicator<Command, Reply>>,
-    /// The groups.
     pub groups: GroupHandles,
     /// Which nodes answer.
     pub peers: Arc<dyn Peers>,
-    /// The clocks.
     pub clock: Arc<HubClock>,
     /// Request ids.
     pub ids: Arc<dyn IdSource>,

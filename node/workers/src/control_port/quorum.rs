@@ -5,11 +5,8 @@ use std::collections::BTreeSet;
 use hub_core::id::NodeId;
 use hub_core::port::{Check, ClusterStatus, Group, NodeStatus, QuorumCheck};
 
-/// Voters of one group.
 struct VoterCounts {
-    /// All voters.
     all: usize,
-    /// Live voters.
     live: usize,
     /// Live voters without the node, and without those that are not ready or cannot open a new connection.
     remaining: usize,

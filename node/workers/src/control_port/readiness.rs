@@ -19,7 +19,6 @@ const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(5);
 /// One group, as this node sees it.
 #[derive(Clone, Debug)]
 pub struct GroupFacts {
-    /// Its status.
     pub status: GroupStatus,
     /// Whether this node has caught up once since its start.
     pub caught_up: bool,
@@ -42,7 +41,6 @@ pub struct GroupFacts {
 /// What readiness depends on.
 #[derive(Clone, Debug)]
 pub struct ReadinessFacts {
-    /// The group `control`.
     pub control: GroupFacts,
     /// The group `messages`, if it exists.
     pub messages: Option<GroupFacts>,

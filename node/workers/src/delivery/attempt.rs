@@ -682,7 +682,6 @@ fn span(tracer: &dyn Tracer, claimed: &Claimed) -> Arc<dyn Span> {
     span
 }
 
-/// Creates the record of an attempt.
 pub(super) fn attempt_record(
     (number, node): (u32, NodeId),
     instance: InstanceId,

@@ -19,11 +19,9 @@ use super::attempt::attempt_record;
 pub struct DirectSender {
     /// The HTTP client for targets.
     pub outbound: Outbound,
-    /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Random numbers.
     pub ids: Arc<dyn IdSource>,
-    /// This node.
     pub node: NodeId,
 }
 

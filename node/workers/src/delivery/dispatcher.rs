@@ -35,7 +35,6 @@ impl Dispatcher {
         Self { options, shared, ports, metrics: Arc::new(metrics) }
     }
 
-    /// Its metrics.
     #[must_use]
     pub fn metrics(&self) -> Arc<Metrics> {
         Arc::clone(&self.metrics)

@@ -80,7 +80,6 @@ impl InstanceTracker {
         self.active.retain(|active| active.attempts.in_flight() > 0);
     }
 
-    /// The load of this instance.
     pub(super) fn load(&self, instance: &InstanceId, now: Instant) -> InstanceLoad {
         let active = self.active.iter().find(|active| active.id == *instance);
         active.map_or_else(InstanceLoad::default, |active| InstanceLoad {

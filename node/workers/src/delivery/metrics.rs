@@ -41,7 +41,6 @@ pub struct Metrics {
     pub(super) lost_settles: IntCounter,
     /// Results written in one step.
     pub(super) settle_batch: Histogram,
-    /// Slots in use.
     pub(super) slots_used: IntGauge,
     bytes_in_flight: IntGauge,
     service_in_flight: IntGaugeVec,

@@ -55,7 +55,6 @@ impl Default for Options {
 
 /// The ports that the dispatcher depends on.
 pub struct Ports {
-    /// The queue of messages.
     pub queue: Arc<dyn DeliveryQueue>,
     /// The control group, which pauses services that are gone.
     pub control: Arc<dyn Replicator<Command, Reply>>,

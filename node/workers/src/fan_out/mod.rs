@@ -53,13 +53,11 @@ pub struct Ports {
     pub backfills: Arc<dyn BackfillStore>,
     /// The control group, for its read barrier.
     pub control: Arc<dyn Replicator<Command, Reply>>,
-    /// The control state.
     pub control_state: StateReceiver,
     /// Whether this node delivers.
     pub is_delivering: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The age at which a copy becomes a dead letter, unless its subscriber says otherwise.
     pub max_age: Reloadable<Duration>,
-    /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Counts the traffic.
     pub stats: Recorder,

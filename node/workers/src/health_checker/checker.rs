@@ -57,7 +57,6 @@ impl Default for Options {
 
 /// The ports of the checker.
 pub struct Ports {
-    /// The control state.
     pub control_state: StateReceiver,
     /// Where changes are proposed.
     pub control: Arc<dyn Replicator<Command, Reply>>,

@@ -14,7 +14,6 @@ pub(super) struct Protection {
 }
 
 impl Protection {
-    /// Registers the metric.
     pub(super) fn register(registry: &prometheus::Registry) -> Result<Self, prometheus::Error> {
         let count = register_int_gauge_with_registry!(
             "hub_services_protected",

@@ -33,9 +33,7 @@ const MAX_BATCH_SIZE: usize = 1_000;
 
 /// The ports of the manager and the handle.
 pub struct Ports {
-    /// This node.
     pub node: NodeId,
-    /// The control state.
     pub control_state: StateReceiver,
     /// Proposes changes, and names the leader.
     pub control: Arc<dyn Replicator<Command, Reply>>,

@@ -53,9 +53,7 @@ struct Span {
 /// Where the list [`JobList::Keyed`] comes from.
 #[derive(Clone, Copy)]
 pub(super) struct KeyedList<'a> {
-    /// The message store.
     pub(super) store: &'a dyn MessageStore,
-    /// The control state.
     pub(super) state: &'a State,
     /// The job, which may be narrowed to one target.
     pub(super) spec: &'a JobSpec,

@@ -42,13 +42,11 @@ use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// What jobs need.
 pub struct Ports {
-    /// The control state.
     pub state: watch::Receiver<State>,
     /// The leader of the group.
     pub leadership: watch::Receiver<LeaderView>,
     /// Proposes commands.
     pub control: Arc<dyn Replicator<Command, Reply>>,
-    /// The message store.
     pub store: Arc<dyn MessageStore>,
     /// Their part that backfills use.
     pub backfills: Arc<dyn BackfillStore>,

@@ -34,7 +34,6 @@ impl Stage {
     pub const ALL: [Self; 3] = [Self::Work, Self::Serve, Self::Base];
 }
 
-/// A kind of task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskKind {
     /// Its name in logs and labels.

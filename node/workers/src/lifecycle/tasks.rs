@@ -27,7 +27,6 @@ pub type TaskError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The first delay before a failed task restarts; it doubles each time.
 const INITIAL_RESTART_BACKOFF: Duration = Duration::from_millis(100);
-/// The longest delay.
 const MAX_RESTART_BACKOFF: Duration = Duration::from_secs(10);
 /// A task that ran this long restarts as if it had never failed.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
@@ -54,7 +53,6 @@ pub trait Worker: Send + 'static {
 /// A task whose failure stops the node.
 #[derive(Clone, Debug)]
 pub struct TaskFailure {
-    /// Its name.
     pub task: &'static str,
     /// Why it failed.
     pub error: Arc<TaskError>,
@@ -139,7 +137,6 @@ impl Tasks {
         });
     }
 
-    /// Starts a worker.
     pub fn spawn_worker(&self, kind: TaskKind, worker: impl Worker) {
         self.spawn_once(kind, |tokens| worker.run(tokens).map(Ok));
     }

@@ -31,7 +31,6 @@ const MAX_BATCH_SIZE: usize = 500;
 
 /// The ports of the projector.
 pub struct Ports<S> {
-    /// The control state.
     pub state: watch::Receiver<State>,
     /// The leader of `control`.
     pub leadership: watch::Receiver<LeaderView>,

@@ -68,7 +68,6 @@ fn services_with_breaker(state: &State) -> impl Iterator<Item = &ServiceName> {
     state.breakers.keys().chain(unchanged)
 }
 
-/// The projection of breakers.
 pub struct BreakerRows(pub Arc<dyn BreakerProjection>);
 
 #[async_trait]
@@ -152,7 +151,6 @@ impl Projection for BreakerRows {
     }
 }
 
-/// The projection of transactions.
 pub struct TransactionRows(pub Arc<dyn TransactionProjection>);
 
 #[async_trait]

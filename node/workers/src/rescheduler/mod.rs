@@ -36,11 +36,9 @@ const LOOKBACK_WINDOW: Duration = Duration::from_secs(60);
 
 /// The ports of the rescheduler.
 pub struct Ports {
-    /// The control state.
     pub state: watch::Receiver<State>,
     /// The leader of the group.
     pub leadership: watch::Receiver<LeaderView>,
-    /// The message store.
     pub store: Arc<dyn MessageStore>,
     /// The source of time.
     pub clock: Arc<dyn Clock>,

@@ -19,7 +19,6 @@ pub struct RunLimiter {
 }
 
 impl RunLimiter {
-    /// Creates the limiter.
     #[must_use]
     pub fn new(cache: Arc<dyn SharedCache>, rates: Reloadable<Rates>) -> Self {
         Self { cache, rates, queues: Mutex::default() }

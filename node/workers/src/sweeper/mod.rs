@@ -73,7 +73,6 @@ impl Default for Options {
 
 /// The ports of the sweeper.
 pub struct Ports {
-    /// The message store.
     pub store: Arc<dyn MessageStore>,
     /// The log of what operators did.
     pub audit: Arc<dyn AuditLog>,
@@ -84,7 +83,6 @@ pub struct Ports {
     /// Whether results of attempts wait for the store. A sweep ends expired claims, and the store then
     /// ignores such a result.
     pub has_pending_results: Arc<dyn Fn() -> bool + Send + Sync>,
-    /// The control state.
     pub control_state: StateReceiver,
     /// The source of time.
     pub clock: Arc<dyn Clock>,

@@ -48,12 +48,10 @@ const BREAKER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Why a participant is unavailable until it registers again.
 const UNREGISTERED: &str = "the service is not registered any more";
 
-/// A branch to call.
 #[derive(Clone)]
 pub(super) struct BranchTask {
     /// Its transaction, as agreed by the cluster.
     pub(super) transaction: Arc<Transaction>,
-    /// The participant to call.
     pub(super) participant: Participant,
     /// The term in which this node leads.
     pub(super) epoch: u64,
@@ -137,7 +135,6 @@ impl UnclearResponses {
     }
 }
 
-/// Calls participants.
 pub(super) struct ParticipantCaller {
     pub(super) control_state: StateReceiver,
     pub(super) outbound: Outbound,

@@ -27,9 +27,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The ports of the coordinator.
 pub struct Ports {
-    /// This node.
     pub node: NodeId,
-    /// The control state.
     pub control_state: StateReceiver,
     /// Proposes commands, and names the leader.
     pub control: Arc<dyn Replicator<Command, Reply>>,
@@ -41,7 +39,6 @@ pub struct Ports {
     pub copy: Arc<dyn CopyBarrier>,
     /// Calls participants.
     pub outbound: Outbound,
-    /// Their breakers.
     pub breakers: breaker::Handle,
     /// The source of time.
     pub clock: Arc<dyn Clock>,

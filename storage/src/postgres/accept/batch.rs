@@ -13,7 +13,6 @@ use uuid::Uuid;
 
 use super::queue::{AcceptResult, WriteUnit};
 
-/// The outcome of one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RowOutcome {
     /// The row was written.

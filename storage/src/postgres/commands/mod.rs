@@ -24,7 +24,6 @@ use super::session::Isolation;
 use super::text::Charset;
 use super::{key_locks, promoter};
 
-/// Backoff before a retry.
 const RETRY_BACKOFF_MS: u64 = 50;
 
 /// Runs a command on one message.

@@ -41,7 +41,6 @@ pub struct ShortText(pub(super) ShortString);
 pub struct TooLong(&'static str);
 
 impl ShortText {
-    /// The text.
     pub fn as_str(&self) -> &str {
         self.0.as_str()
     }
@@ -62,7 +61,6 @@ fn short(text: &str, what: &'static str) -> Result<ShortString, TooLong> {
 /// What the bridge carries of a message. An empty property counts as missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AmqpMessage<'a> {
-    /// Its routing key.
     pub routing_key: &'a str,
     /// The routing key that it had before it passed a retry queue or an error queue. It is only read.
     pub first_routing_key: Option<&'a str>,
@@ -88,7 +86,6 @@ pub struct AmqpMessage<'a> {
     pub other_headers: BTreeMap<&'a str, Value>,
     /// When it has arrived from its queue. It is only read.
     pub received_at: Option<Timestamp>,
-    /// Its body.
     pub body: &'a [u8],
 }
 

@@ -117,7 +117,6 @@ impl Applier<'_> {
         }
     }
 
-    /// Counts a new claim.
     pub(super) fn count_claim(&mut self, target: &ServiceName, flow: FlowKey) {
         self.update_counters(target, |counters| counters.in_flight += 1);
         self.machine.claim_counts.entry(target.clone()).or_default().add(flow, 1);

@@ -52,7 +52,6 @@ const KIND_CANCEL_UNTRIED: Kind = 123;
 /// What can be proposed to the `messages` group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Accept messages.
     Insert(Insert),
     /// Cancel a message without a live claim.
     Cancel(MessageId),
@@ -115,7 +114,6 @@ pub enum Command {
     RecordCopy {
         /// The publication.
         publication: MessageId,
-        /// The subscriber.
         subscriber: ServiceName,
     },
 }
@@ -142,7 +140,6 @@ pub type TakeTag = NonZeroU64;
 /// The decision about a held message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HoldDecision {
-    /// The message.
     pub message: MessageId,
     /// Why the message is dropped; `None` if it is released for delivery.
     pub drop_reason: Option<Arc<str>>,
@@ -180,7 +177,6 @@ pub struct PruneAudit {
 /// Messages to accept, either individually or all together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Insert {
-    /// The messages.
     pub items: Vec<Item>,
     /// Whether to accept all of them or none.
     pub atomic: bool,
@@ -196,7 +192,6 @@ pub struct Insert {
 /// One message to accept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
-    /// The message.
     pub message: NewMessage,
     /// Its content in the form that the log and the database get instead.
     pub compressed: Option<CompressedContent>,
@@ -280,7 +275,6 @@ pub struct ClaimOne {
     pub owner: NodeId,
     /// The term of the requesting leader.
     pub term: u64,
-    /// The message.
     pub message: MessageId,
     /// How long the claim lasts.
     pub claim_duration: Duration,

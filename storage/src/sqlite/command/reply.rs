@@ -15,12 +15,9 @@ use uuid::Uuid;
 
 const KIND_REPLY: Kind = 150;
 
-/// A claim that was granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GrantedClaim {
-    /// The claimed message.
     pub message: MessageId,
-    /// Number of the attempt.
     pub attempt: u32,
     /// End of the claim.
     pub lease_end: Timestamp,
@@ -61,12 +58,10 @@ pub enum Reply {
     Settled(Vec<bool>),
     /// Reply to `Sweep`.
     Swept(SweepReport),
-    /// Reply to `Audit`.
     Audited,
     /// Reply to `EndHold` and `Erase`: the current status of each message; `None` if there is no such
     /// message.
     Statuses(Vec<Option<Status>>),
-    /// Reply to `Archive`.
     Archived,
     /// Reply to `Ack`: one outcome for each message, in order.
     Acked(Vec<AckOutcome>),

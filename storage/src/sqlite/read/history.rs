@@ -69,7 +69,6 @@ pub struct HistoryBatch {
 /// A message that the byte limit may take, as far as the store knows.
 #[derive(Clone, Debug)]
 pub struct FinishedMessage {
-    /// Its id.
     pub id: MessageId,
     /// The later of its creation and its end, which come from different clocks.
     pub(in crate::sqlite) time: Timestamp,

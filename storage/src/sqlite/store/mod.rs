@@ -55,7 +55,6 @@ const MAX_COMMAND_BYTES: usize = 512 << 10;
 /// Backoff before a command is proposed again.
 const PROPOSE_BACKOFF: Duration = Duration::from_millis(20);
 
-/// Settings of the store.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
     /// The backlog limits of each target; messages above them are refused.
@@ -82,7 +81,6 @@ pub struct StorePorts {
     pub replicas: Arc<dyn MessageReplicas>,
     /// The feed that receives the machine's effects and stamps entries for the group.
     pub feed: Arc<Feed>,
-    /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Request ids.
     pub ids: Arc<dyn IdSource>,

@@ -17,7 +17,6 @@ use crate::sqlite::error::DbError;
 pub(super) const COLUMNS: &[&str] =
     &["target", "depth", "bytes", "in_flight", "accepted_total", "delivered_total", "dead_letters"];
 
-/// A target's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::sqlite) struct Counters {
     pub(in crate::sqlite) depth: u64,

@@ -243,7 +243,6 @@ fn bind_update(query: Query, update: &RowUpdate) -> Query {
         .bind(last_request.map(|request| request.as_bytes().to_vec()))
 }
 
-/// A message to insert.
 pub(in crate::sqlite) struct PendingInsert {
     pub(in crate::sqlite) seq: i64,
     pub(in crate::sqlite) message: Arc<NewMessage>,

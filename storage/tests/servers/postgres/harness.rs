@@ -77,7 +77,6 @@ impl TestDatabase {
         row.get(0)
     }
 
-    /// Sets the database's clock.
     pub(crate) async fn set_clock(&self, to: Timestamp) {
         self.sql(&format!("UPDATE hands SET at = hub_time({})", to.as_millis())).await;
     }

@@ -22,7 +22,6 @@ pub(crate) struct Cluster {
     running: JoinSet<()>,
 }
 
-/// A unique namespace.
 pub(crate) fn namespace() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     format!("test:{{{}-{}}}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed))

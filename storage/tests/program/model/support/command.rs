@@ -39,7 +39,6 @@ pub(crate) struct MessageSpec {
     ordering_key: Option<u8>,
 }
 
-/// One step.
 #[derive(Clone, Debug)]
 pub(crate) enum Op {
     /// Time passes.
@@ -140,7 +139,6 @@ pub(crate) struct CommandGenerator {
     requests: u128,
 }
 
-/// A target's name.
 pub(crate) fn target(number: u8) -> ServiceName {
     format!("target-{number}").parse().unwrap()
 }

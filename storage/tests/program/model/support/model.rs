@@ -51,7 +51,6 @@ struct Totals {
     delivered: i64,
 }
 
-/// The model's state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Model {
     rows: BTreeMap<MessageId, Row>,
