@@ -67,6 +67,18 @@ impl From<TokenError> for Failure {
     }
 }
 
+impl From<hub_daemon::Error> for Failure {
+    fn from(error: hub_daemon::Error) -> Self {
+        match error {
+            hub_daemon::Error::Client(error) => Self::Client(error),
+            hub_daemon::Error::Metrics(error) => Self::failed(error),
+            hub_daemon::Error::Listen { address, source } => {
+                Self::Failed(anyhow::Error::new(source).context(format!("--listen {address}")))
+            }
+        }
+    }
+}
+
 impl Failure {
     /// From any error of a local step.
     pub(crate) fn failed(error: impl Into<anyhow::Error>) -> Self {

@@ -3,11 +3,10 @@
 mod allocator;
 mod arg_parsers;
 mod args;
-mod batch_policy;
 mod bulk;
 mod commands;
 mod completers;
-mod daemon;
+mod daemon_args;
 mod definition;
 mod exit;
 mod name_use;

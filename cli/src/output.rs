@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use comfy_table::{ContentArrangement, Table, presets};
 use hub_core::error::{chain, code};
-pub(crate) use hub_devtools::{note, printable};
+pub(crate) use hub_devtools::note;
 use hub_types::raw_json::{compact, parse_response};
+pub(crate) use hub_types::shell::{one_line, printable};
+pub(crate) use message_hub_client::strip_errors_hint;
 use message_hub_client::{Error, Problem};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -40,11 +42,10 @@ struct Page<T> {
     next_cursor: Option<String>,
 }
 
-impl<T> Page<T> {
-    fn note_cursor(&self) {
-        if let Some(cursor) = &self.next_cursor {
-            note(&format!("more: --cursor {cursor}"));
-        }
+/// Says how to get the next page, if there is one.
+pub(crate) fn note_cursor(cursor: Option<&str>) {
+    if let Some(cursor) = cursor {
+        note(&format!("more: --cursor {cursor}"));
     }
 }
 
@@ -86,12 +87,12 @@ impl Output {
 
         let page: Page<T> = deserialize(body)?;
         print_table(&page.items, columns)?;
-        page.note_cursor();
+        note_cursor(page.next_cursor.as_deref());
         Ok(())
     }
 
     /// A page as it came, or each of its items on a line for `jsonl`.
-    fn raw_page(self, body: &Bytes) -> Result<(), Failure> {
+    pub(crate) fn raw_page(self, body: &Bytes) -> Result<(), Failure> {
         if !self.is_jsonl() {
             return self.raw(body);
         }
@@ -100,7 +101,7 @@ impl Output {
         for item in &page.items {
             print(json_line(item.get()).as_bytes())?;
         }
-        page.note_cursor();
+        note_cursor(page.next_cursor.as_deref());
         Ok(())
     }
 
@@ -201,7 +202,7 @@ fn print_page(page: &Value, columns: &[Column]) -> Result<(), Failure> {
         table(columns.iter().map(|(title, _)| *title), page.items.iter().map(|item| row(item, columns)))
             .as_bytes(),
     )?;
-    page.note_cursor();
+    note_cursor(page.next_cursor.as_deref());
     Ok(())
 }
 
@@ -272,12 +273,6 @@ pub(crate) fn nested_table<'a>(
         return Ok(());
     }
     print(format!("\n{}", table(titles, rows)).as_bytes())
-}
-
-/// Text from elsewhere on one line, without control characters.
-pub(crate) fn one_line(text: &str) -> String {
-    // A problem has one indented line for each wrong field.
-    printable(&text.replace("\n  ", "; ")).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Puts a JSON text on one line. Its line breaks are all between tokens: in strings, they are escaped.
@@ -383,12 +378,6 @@ pub(crate) fn confirm(question: &str) -> Result<bool, Failure> {
 pub(crate) fn report_declined() -> Failure {
     note("nothing was changed");
     Failure::Reported(Exit::Refused)
-}
-
-/// The error of a call without its reference to `errors`: what this field of the answer holds is in the lines
-/// below.
-pub(crate) fn strip_errors_hint(error: &str) -> String {
-    error.replace("; see `errors`", "")
 }
 
 /// Prints why a command failed, and what helps.
@@ -521,13 +510,6 @@ mod tests {
     fn other_addresses_do_not_help_a_command_that_means_the_first() {
         assert!(remedy_for(Failure::Client, "refused").contains("name other nodes"));
         assert!(remedy_for(Failure::DefaultNode, "refused").contains("give the node's id"));
-    }
-
-    #[test]
-    fn the_command_line_refers_to_nothing_that_only_the_api_has() {
-        let error = "HUB-1003: 2 fields are not valid; see `errors`\n  /a: is missing\n  /b: is missing";
-        let message = "HUB-1003: 2 fields are not valid\n  /a: is missing\n  /b: is missing";
-        assert_eq!(strip_errors_hint(error), message);
     }
 
     #[test]

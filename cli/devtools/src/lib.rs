@@ -11,4 +11,4 @@ pub mod participant_check;
 pub mod private_file;
 pub mod token;
 
-pub use note::{note, pluralize, printable};
+pub use note::{note, pluralize};

@@ -46,6 +46,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("message-hub-client", &["hub-types", "hub-tls"]),
     // They start nodes as processes.
     ("hub-devtools", &["hub-core", "hub-outbound", "hub-platform", "message-hub-client"]),
+    // They are clients of the hub, which run beside an application.
+    ("hub-daemon", &["hub-types", "message-hub-client"]),
+    ("hub-bridge", &["hub-types", "hub-core", "hub-daemon", "hub-storage", "message-hub-client"]),
+    ("hub-relay", &["hub-types", "hub-core", "hub-daemon", "hub-storage", "message-hub-client"]),
     (
         "hub-bench",
         &[
@@ -67,6 +71,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "hub-node",
             "hub-node-workers",
             "hub-platform",
+            "hub-bridge",
+            "hub-daemon",
+            "hub-relay",
             "hub-devtools",
             "message-hub-client",
             "hub-test-servers",

@@ -12,7 +12,6 @@ mod download;
 mod error;
 mod messages;
 mod options;
-mod problem;
 pub mod source;
 
 pub use answer::Answer;
@@ -39,6 +38,7 @@ pub use hub_types::message::{
     AcceptedView, AttemptView, CheckInput, CopyView, MessageInput, MessageOutcomeView, MessagePage,
     MessageStatus, MessageView, ReplyView, ResendError, ResendKind, WaitingFor,
 };
+pub use hub_types::problem::{BranchVote, FieldProblem, Problem, strip_errors_hint};
 pub use hub_types::relay::{RelayReportInput, RelayReportView};
 pub use hub_types::revocation::RevocationInput;
 pub use hub_types::saga::SagaResolveInput;
@@ -53,4 +53,3 @@ pub use hub_types::topic::{
 pub use hub_types::transaction::{ParticipantInput, ResolveInput, TransactionInput};
 pub use messages::{MessageError, Messages};
 pub use options::Options;
-pub use problem::{FieldProblem, Problem, VoteProblem, strip_errors_hint};

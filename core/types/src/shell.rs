@@ -1,4 +1,4 @@
-//! Text in a shell command.
+//! Text in a shell command or on a terminal.
 
 /// Whether a character would control a terminal, or change the direction of the text around it.
 #[must_use]
@@ -20,9 +20,33 @@ pub fn quote(text: &str) -> String {
     }
 }
 
+/// The text without what could control the terminal: control characters, except for line ends, and characters
+/// that change the direction of text. Messages, their targets and proxies can bring these into the output.
+#[must_use]
+pub fn printable(text: &str) -> String {
+    let shown = |char: char| match char {
+        '\n' => Some('\n'),
+        char if is_unprintable(char) => char.is_whitespace().then_some(' '),
+        char => Some(char),
+    };
+    text.chars().filter_map(shown).collect()
+}
+
+/// Text from elsewhere on one line, without control characters.
+#[must_use]
+pub fn one_line(text: &str) -> String {
+    // A problem has one indented line for each wrong field.
+    printable(&text.replace("\n  ", "; ")).split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_terminal_has_nothing_to_obey() {
+        assert_eq!(printable("a\u{1b}]0;title\u{7}\tb\u{9b}2Jc\u{202e}\r\nd"), "a]0;title b2Jc \nd");
+    }
 
     #[test]
     fn a_shell_reads_a_quoted_word_back_unchanged() {

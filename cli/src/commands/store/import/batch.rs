@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use hub_core::message::MessageInput;
 use hub_storage::postgres::LegacyMessage;
+use message_hub_client::batch::MAX_BATCH_BYTES;
 use message_hub_client::{Call, Client, Error, Problem};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
-
-use crate::batch_policy::MAX_BATCH_BYTES;
 
 #[derive(Serialize)]
 struct BatchRequest {

@@ -1,10 +1,12 @@
 //! Sends rows until the hub has accepted or refused each, and keeps the journal ahead of the requests.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
-use std::collections::HashSet;
-
 use hub_storage::postgres::LegacyMessage;
+use message_hub_client::batch::{
+    DEFAULT_BACKOFF, STALL_TIMEOUT, backoff_for, is_key_reused, is_transient, may_accept_smaller,
+};
 use message_hub_client::{Client, Error, Problem, source};
 use uuid::Uuid;
 
@@ -12,9 +14,6 @@ use super::batch::{self, RowResult};
 use super::journal::{Journal, JournalEntry, RowState, SendAttempt};
 use super::report::Report;
 use crate::Failure;
-use crate::batch_policy::{
-    DEFAULT_BACKOFF, STALL_TIMEOUT, backoff_for, is_key_reused, is_transient, may_accept_smaller,
-};
 use crate::commands::store::progress::Progress;
 
 pub(super) struct Importer {
