@@ -91,7 +91,7 @@ pub struct DeliverySettings {
     pub max_age_s: Option<u32>,
     /// Deliveries a second, from all nodes together, 1 to 100,000; not limited if `None`.
     pub rate_per_second: Option<u32>,
-    /// Maximum leases of one tenant in the whole cluster, 1 to 10,000; not limited if `None`.
+    /// Maximum claims of one tenant in the whole cluster, 1 to 10,000; not limited if `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant_concurrency: Option<u16>,
     /// How `Idempotency-Key` is written.

@@ -16,7 +16,7 @@ const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// [`WARN_INTERVAL`].
 macro_rules! log_failure {
     ($($event:tt)+) => {{
-        static FAILURES: $crate::worker::failure_log::Failures = $crate::worker::failure_log::Failures::new();
+        static FAILURES: $crate::failure_log::Failures = $crate::failure_log::Failures::new();
         match FAILURES.record() {
             Some(duration) => tracing::warn!(failing_for_s = duration.as_secs(), $($event)+),
             None => tracing::debug!($($event)+),

@@ -201,7 +201,7 @@ impl Simulation {
             discounts_ambiguous: true,
         };
 
-        self.breaker.return_lease(&self.record, NODE, now);
+        self.breaker.return_grant(&self.record, NODE, now);
         if let Some((epoch, outcome)) = self.breaker.unreported_outcome(Some(&self.record)) {
             self.record.complete_probe(&context, NODE, epoch, outcome).unwrap();
         } else if let NextReport::Due(report) =

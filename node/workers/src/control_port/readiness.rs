@@ -44,7 +44,7 @@ pub struct ReadinessFacts {
     pub control: GroupFacts,
     /// The group `messages`, if it exists.
     pub messages: Option<GroupFacts>,
-    /// Whether this node's copy of the registry contains this node.
+    /// Whether this node's control state contains this node.
     pub is_member: bool,
     /// The checks of the message store.
     pub store: Vec<Check>,

@@ -95,7 +95,7 @@ impl Settler {
         self.write(batch, false).await;
     }
 
-    /// Writes one batch. Retries until the store takes it, even after the leases have expired: a store that
+    /// Writes one batch. Retries until the store takes it, even after the claims have expired: a store that
     /// was away has not ended the claims meanwhile. A batch that the store rejects is split, so that one
     /// result does not hold up the others. `repeated`: an earlier try may have written some of them.
     async fn write(&self, mut batch: Vec<Settlement>, mut repeated: bool) {
