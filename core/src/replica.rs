@@ -2,7 +2,8 @@
 //!
 //! Each machine keeps a rolling hash of the effects of its entries, from the entry on that made it write the
 //! formats of 0.4. So replicas that agree at one index agree at all earlier ones, and those that differ stay
-//! different until one gets a snapshot.
+//! different until one gets a snapshot. The control group restarts its hash once, from its whole state, at
+//! the entry that makes it write the formats of 0.7.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,14 +24,12 @@ pub fn roll(previous: u64, index: u64, effects: u64) -> u64 {
 pub struct ReplicaHash {
     /// The entry's log index.
     pub index: u64,
-    /// The hash.
     pub value: u64,
 }
 
 /// What a node tells the others about its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
-    /// Its newest hash.
     pub hash: ReplicaHash,
     /// Up to this index, a majority of the voters agrees with it.
     pub confirmed_until: u64,
@@ -39,7 +38,6 @@ pub struct ReplicaReport {
 /// This node's replica differs from another, and no majority agrees with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Divergence {
-    /// The other node.
     pub node: NodeId,
     /// The first index at which their hashes were found to differ. The cause is this entry or an earlier one.
     pub index: u64,

@@ -19,7 +19,11 @@ use crate::transaction::Transactions;
 
 /// Hashes what differs between two states. Unchanged items cost nothing, because the states share them.
 pub(super) fn hash(before: &State, after: &State) -> u64 {
-    let encoded = encode_snapshot(&difference(before, after), &RequestTable::default(), None);
+    hash_state(&difference(before, after))
+}
+
+pub(super) fn hash_state(state: &State) -> u64 {
+    let encoded = encode_snapshot(state, &RequestTable::default(), None);
     StableHash::default().bytes(&encoded).finish()
 }
 
@@ -131,6 +135,35 @@ mod tests {
 
         apply_checked(&mut machine, Command::FinishUpgrade(Formats::V0_4));
         assert!(machine.replica_hash().is_some());
+    }
+
+    #[test]
+    fn with_the_formats_of_0_7_the_hash_restarts_from_the_whole_state() {
+        let mut intact = Machine::default();
+        apply_checked(&mut intact, Command::FinishUpgrade(Formats::V0_6));
+        apply_checked(&mut intact, start_saga(1));
+        let without_hash = Machine { replica_hash: None, ..intact.clone() };
+        let mut damaged = intact.clone();
+        damaged.state.sagas = saga::Sagas::default();
+
+        let [intact, without_hash, damaged] = [intact, without_hash, damaged].map(|mut machine| {
+            apply_checked(&mut machine, Command::FinishUpgrade(Formats::V0_7));
+            machine.replica_hash()
+        });
+
+        assert_eq!(without_hash, intact);
+        assert_ne!(damaged, intact);
+    }
+
+    #[test]
+    fn a_repeated_finish_does_not_restart_the_hash() {
+        let mut intact = upgraded();
+        let mut diverged = Machine { replica_hash: Some(7), ..intact.clone() };
+
+        apply_checked(&mut intact, Command::FinishUpgrade(Formats::V0_7));
+        apply_checked(&mut diverged, Command::FinishUpgrade(Formats::V0_7));
+
+        assert_ne!(diverged.replica_hash(), intact.replica_hash());
     }
 
     #[test]

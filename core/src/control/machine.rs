@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::requests::{CachedReply, RequestEntry, RequestTable, fingerprint};
+use super::requests::{self, CachedReply, RequestEntry, RequestTable};
 use super::wire::{decode_snapshot, encode_snapshot};
 use super::{
     Command, Refusal, Reply, State, access, breakers, database, decisions, effects, formats, jobs, members,
@@ -30,7 +30,6 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The current state.
     #[must_use]
     pub const fn state(&self) -> &State {
         &self.state
@@ -54,9 +53,13 @@ impl Machine {
         if *request == RequestId(Uuid::nil()) {
             return self.execute(cx, *request, command);
         }
-        let fingerprint = fingerprint(command);
+        let fingerprint = requests::fingerprint(command, self.state.formats);
         match self.requests.get(request) {
             Some(cached) if cached.fingerprint == fingerprint => return cached.reply.clone(),
+            // It was first applied before the upgrade was finished. This arm ends with version 0.8.
+            Some(cached) if cached.fingerprint == requests::fingerprint(command, Formats::V0_6) => {
+                return cached.reply.clone();
+            }
             Some(_) => return CachedReply::Refused(Refusal::RequestReused),
             None if self.requests.is_full() => return CachedReply::Refused(Refusal::RequestTableFull),
             None => {}
@@ -72,6 +75,17 @@ impl Machine {
         let expires_at = self.state.clock.plus(RequestTable::RETENTION);
         self.requests.push(*request, RequestEntry { fingerprint, expires_at, reply: reply.clone() });
         reply
+    }
+
+    /// The hash restarts with the formats of 0.7, so that later versions need no older encoder to compute it.
+    /// It restarts from the whole state: replicas that differ must not agree afterwards.
+    fn roll_hash(&mut self, before: &State, index: u64) {
+        if before.formats < Formats::V0_7 && self.state.formats >= Formats::V0_7 {
+            self.replica_hash = Some(replica::roll(0, index, effects::hash_state(&self.state)));
+        } else if self.state.formats >= Formats::V0_4 {
+            let effects = effects::hash(before, &self.state);
+            self.replica_hash = Some(replica::roll(self.replica_hash.unwrap_or(0), index, effects));
+        }
     }
 
     fn execute(&mut self, cx: Context, request: RequestId, command: &Command) -> CachedReply {
@@ -167,11 +181,7 @@ impl MemoryMachine for Machine {
             entry.commands.iter().map(|submitted| self.apply_once(cx, submitted)).collect();
         debug_assert_eq!(control_step(&before, &self.state), Ok(()), "an entry broke the control state");
 
-        if self.state.formats >= Formats::V0_4 {
-            let effects = effects::hash(&before, &self.state);
-            self.replica_hash = Some(replica::roll(self.replica_hash.unwrap_or(0), entry.index, effects));
-        }
-
+        self.roll_hash(&before, entry.index);
         reply.iter().map(|reply| reply.to_reply(&self.state)).collect()
     }
 

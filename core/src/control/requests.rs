@@ -1,6 +1,7 @@
 //! The table of request ids. It keeps each reply for a minute, so that a request repeated after an unknown
 //! outcome takes effect only once.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use super::{
     AccessCommand, Command, JobCommand, Refusal, Reply, SagaCommand, ScheduleCommand, ServiceChange, State,
 };
 use crate::access::Revocation;
-use crate::codec::Command as _;
+use crate::formats::Formats;
 use crate::hash::StableHash;
 use crate::id::{MessageId, NodeId, RequestId, SagaId, ScheduleName, ServiceName};
 use crate::job::{JobId, JobSpec};
@@ -176,16 +177,25 @@ impl RequestTable {
     }
 }
 
-/// Distinguishes a repeat from another command with the same request id. Secrets, times, defaults and the
-/// current message of a saga are left out, because each node that a request reaches finds its own. A newer
-/// version of a command must keep the fingerprint of its first version for everything that the first version
-/// could express, since replicas of both versions compare stored fingerprints.
-pub(super) fn fingerprint(command: &Command) -> u64 {
-    let envelope = match command {
+/// Distinguishes a repeat from another command with the same request id. Replicas of two releases compare
+/// stored fingerprints, so within the same formats a command must keep its bytes.
+pub(super) fn fingerprint(command: &Command, formats: Formats) -> u64 {
+    let envelope = without_local_values(command).encode_with(formats);
+    StableHash::default()
+        .number(u64::from(envelope.kind))
+        .number(u64::from(envelope.version))
+        .bytes(&envelope.body)
+        .finish()
+}
+
+/// Blanks secrets, times, defaults and the current message of a saga, because each node that a request
+/// reaches finds its own.
+fn without_local_values(command: &Command) -> Cow<'_, Command> {
+    let blank = match command {
         Command::Register(registration) if !registration.is_own_secret => {
             let mut blank = registration.clone();
             blank.fresh_secret = "".into();
-            Command::Register(blank).encode()
+            Command::Register(blank)
         }
         Command::UpdateService(update) => {
             let mut blank = update.clone();
@@ -193,61 +203,57 @@ pub(super) fn fingerprint(command: &Command) -> u64 {
             if !blank.is_own_secret {
                 blank.fresh_secret = "".into();
             }
-            Command::UpdateService(blank).encode()
+            Command::UpdateService(blank)
         }
         Command::RotateSecret { service, .. } => {
-            Command::RotateSecret { service: service.clone(), secret: "".into() }.encode()
+            Command::RotateSecret { service: service.clone(), secret: "".into() }
         }
         Command::ChangeAt { service, revisions, change: ServiceChange::RotateSecret { .. } } => {
             let change = ServiceChange::RotateSecret { secret: "".into() };
-            Command::ChangeAt { service: service.clone(), revisions: revisions.clone(), change }.encode()
+            Command::ChangeAt { service: service.clone(), revisions: revisions.clone(), change }
         }
         Command::OwnChange { service, revisions, change: ServiceChange::RotateSecret { .. } } => {
             let change = ServiceChange::RotateSecret { secret: "".into() };
-            Command::OwnChange { service: service.clone(), revisions: revisions.clone(), change }.encode()
+            Command::OwnChange { service: service.clone(), revisions: revisions.clone(), change }
         }
         Command::Job(JobCommand::Begin(spec)) => {
             let spec = JobSpec { started_at: Timestamp::EPOCH, ..(**spec).clone() };
-            Command::Job(JobCommand::Begin(Box::new(spec))).encode()
+            Command::Job(JobCommand::Begin(Box::new(spec)))
         }
         Command::Job(JobCommand::Stop { job, by, .. }) => {
-            Command::Job(JobCommand::Stop { job: *job, by: Arc::clone(by), at: Timestamp::EPOCH }).encode()
+            Command::Job(JobCommand::Stop { job: *job, by: Arc::clone(by), at: Timestamp::EPOCH })
         }
         Command::Saga(command) => {
             let mut blank = command.clone();
             if let SagaCommand::Retry { message, .. } | SagaCommand::Resolve { message, .. } = &mut blank {
                 *message = MessageId(Uuid::nil());
             }
-            Command::Saga(blank).encode()
+            Command::Saga(blank)
         }
         Command::Schedule(command) => {
             let mut blank = command.clone();
             if let ScheduleCommand::Change { date, .. } = &mut blank {
                 *date = Timestamp::EPOCH;
             }
-            Command::Schedule(blank).encode()
+            Command::Schedule(blank)
         }
         Command::UpdateSchedule(update) => {
             let mut blank = update.clone();
             blank.date = Timestamp::EPOCH;
-            Command::UpdateSchedule(blank).encode()
+            Command::UpdateSchedule(blank)
         }
         Command::UpdateSubscription(update) => {
             let mut blank = update.clone();
             if let Some(backfill) = &mut blank.backfill {
                 backfill.at = Timestamp::EPOCH;
             }
-            Command::UpdateSubscription(blank).encode()
+            Command::UpdateSubscription(blank)
         }
         Command::Access(AccessCommand::Revoke { revocation }) => {
             let revocation = Revocation { issued_until: 0, at: Timestamp::EPOCH, ..revocation.clone() };
-            Command::Access(AccessCommand::Revoke { revocation }).encode()
+            Command::Access(AccessCommand::Revoke { revocation })
         }
-        other => other.encode(),
+        other => return Cow::Borrowed(other),
     };
-    StableHash::default()
-        .number(u64::from(envelope.kind))
-        .number(u64::from(envelope.version))
-        .bytes(&envelope.body)
-        .finish()
+    Cow::Owned(blank)
 }

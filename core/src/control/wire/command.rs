@@ -16,7 +16,7 @@ use super::{
     KIND_OWN_DEREGISTER, KIND_PRUNE, KIND_RAISE_FROM_V0_1, KIND_REGISTER, KIND_REMOVE, KIND_REMOVE_EXPIRED,
     KIND_RESUME, KIND_ROTATE_SECRET, KIND_SAGA, KIND_SCHEDULE, KIND_SET_DRAINING, KIND_SET_HEALTH,
     KIND_SET_MAINTENANCE, KIND_SET_PAUSED, KIND_UPDATE_RULE, KIND_UPDATE_SCHEDULE, KIND_UPDATE_SUBSCRIPTION,
-    breaker_command, job, registration, saga, service_update, topic, transaction_command,
+    breaker_command, job, registration, saga, service_update, topic, transaction_command, v0_6,
 };
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
 use crate::control::{Command, DatabaseCommand, ExpiredInstance, Gone, HealthChange, ServiceChange};
@@ -63,8 +63,8 @@ struct RemoveExpiredV1 {
 }
 
 #[derive(Serialize, Deserialize)]
-struct DeregisterV1 {
-    service: ServiceName,
+pub(super) struct DeregisterV1 {
+    pub(super) service: ServiceName,
 }
 
 /// Can remove a service that takes part in open transactions.
@@ -309,10 +309,7 @@ fn decode_service_command(kind: Kind, body: &[u8]) -> Result<Option<Command>, Co
 
 fn deregister(service: &ServiceName, force: bool) -> Envelope {
     let first = DeregisterV1 { service: service.clone() };
-    if force {
-        return Envelope::required(KIND_DEREGISTER, 2, &DeregisterV2 { first, force });
-    }
-    Envelope::required(KIND_DEREGISTER, 1, &first)
+    Envelope::required(KIND_DEREGISTER, 2, &DeregisterV2 { first, force })
 }
 
 fn change_at(service: &ServiceName, revisions: &[u64], change: &ServiceChange) -> Envelope {
@@ -338,8 +335,14 @@ fn gone_for_message(gone: &Gone, message: MessageId) -> Envelope {
     Envelope::required(KIND_SET_PAUSED, 4, &SetPausedV4 { gone: gone.clone().into(), message })
 }
 
-impl codec::Command for Command {
-    fn encode(&self) -> Envelope {
+impl Command {
+    /// Encodes it in the version that these formats write.
+    #[must_use]
+    pub fn encode_with(&self, formats: Formats) -> Envelope {
+        v0_6::encode(self, formats).unwrap_or_else(|| self.newest_version())
+    }
+
+    fn newest_version(&self) -> Envelope {
         match self {
             Self::InitCluster { cluster } => {
                 Envelope::required(KIND_INIT_CLUSTER, 1, &InitClusterV1 { cluster: *cluster })
@@ -442,6 +445,12 @@ impl codec::Command for Command {
             Self::Resume => Envelope::required(KIND_RESUME, 1, &()),
             Self::FinishUpgrade(formats) => Envelope::required(KIND_FINISH_UPGRADE, 1, &formats.number()),
         }
+    }
+}
+
+impl codec::Command for Command {
+    fn encode(&self) -> Envelope {
+        self.encode_with(Formats::OLDEST_SERVED)
     }
 
     fn decode(envelope: Envelope) -> Result<Decoded<Self>, CodecError> {

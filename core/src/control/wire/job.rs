@@ -5,9 +5,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::frozen::{convert_all, frozen};
-use super::{KIND_JOB_BEGIN, KIND_JOB_PROGRESS, KIND_JOB_STOP, KIND_SNAPSHOT_JOB};
+use super::{KIND_JOB_BEGIN, KIND_JOB_PROGRESS, KIND_JOB_STOP, KIND_SNAPSHOT_JOB, v0_6};
 use crate::codec::{CodecError, Envelope, Kind, decode_body};
 use crate::control::JobCommand;
+use crate::formats::Formats;
 use crate::id::{MessageId, ServiceName};
 use crate::job::{
     Action, DeferredTargets, Job, JobCounts, JobCursor, JobId, JobItem, JobList, JobProgress, JobSpec,
@@ -107,7 +108,7 @@ pub(super) struct JobV1 {
 }
 
 #[derive(Serialize, Deserialize)]
-struct JobProgressV1 {
+pub(super) struct JobProgressV1 {
     job: u64,
     sequence: u64,
     at: Timestamp,
@@ -119,7 +120,7 @@ struct JobProgressV1 {
     waits_for: Option<ServiceName>,
 }
 
-/// Adds the deferred targets to a job or a progress report. Without any, the first version is written.
+/// Adds the deferred targets to a job or a progress report.
 #[derive(Serialize, Deserialize)]
 struct WithDeferredV2<V1> {
     first: V1,
@@ -128,9 +129,6 @@ struct WithDeferredV2<V1> {
 
 impl<V1: Serialize> WithDeferredV2<V1> {
     fn envelope(kind: Kind, first: V1, deferred: &DeferredTargets) -> Envelope {
-        if deferred.is_empty() {
-            return Envelope::required(kind, 1, &first);
-        }
         let deferred =
             deferred.iter().map(|(target, place)| (target.clone(), place.map(JobCursorV1::from))).collect();
         Envelope::required(kind, 2, &Self { first, deferred })
@@ -415,8 +413,10 @@ pub(super) fn decode_part_v2(body: &[u8]) -> Result<Job, CodecError> {
 }
 
 /// A job as a snapshot stores it.
-pub(super) fn snapshot_part(job: &Job) -> Envelope {
-    WithDeferredV2::envelope(KIND_SNAPSHOT_JOB, JobV1::from(job.clone()), &job.deferred)
+pub(super) fn snapshot_part(job: &Job, formats: Formats) -> Envelope {
+    v0_6::encode(job, formats).unwrap_or_else(|| {
+        WithDeferredV2::envelope(KIND_SNAPSHOT_JOB, JobV1::from(job.clone()), &job.deferred)
+    })
 }
 
 pub(super) fn size_hint(command: &JobCommand) -> usize {

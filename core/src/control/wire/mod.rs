@@ -3,6 +3,15 @@
 //!
 //! A released shape never changes. To change what is written, add a new version of its kind beside the old
 //! one. A record that keeps growing has [tagged fields](tagged) instead.
+//!
+//! From the formats of 0.7 on, a record is written in its newest version, and older versions are only read.
+//! Until then, [`v0_6`] writes them. Where the newest version implies a flag or requires a value, such as the
+//! label of a subscription, the version without it stays in use: one for both would only add a decoder.
+//!
+//! Snapshots, the records of the copy, the replicas' hash and fingerprints follow the formats of the state.
+//! Commands, replies and rows of the archive are encoded where no state is at hand, so they are always
+//! written in the formats of the last release. No hash depends on their version, and every node that serves
+//! reads them, so they can change with `Formats::OLDEST_SERVED`, without a gate.
 
 mod access;
 mod breaker;
@@ -30,6 +39,7 @@ mod template;
 mod topic;
 mod transaction;
 mod transaction_command;
+mod v0_6;
 
 pub use records::RecordChange;
 pub use saga::saga_from_bytes;

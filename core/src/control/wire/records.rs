@@ -17,6 +17,7 @@ use crate::access::{AccessRules, Revocations};
 use crate::codec::{CodecError, Envelope};
 use crate::control::requests::RequestTable;
 use crate::control::{Machine, State};
+use crate::formats::Formats;
 use crate::id::RequestId;
 use crate::job::Jobs;
 use crate::saga::Sagas;
@@ -66,8 +67,21 @@ impl State {
 
     /// Reports how the records differ from those of an earlier state; since the default state, that is all of
     /// them. Unchanged items cost nothing, because the states share them.
-    pub fn record_changes(&self, before: &Self, report: impl FnMut(RecordChange)) {
-        let mut diff = Diff { before, after: self, report };
+    ///
+    /// A record is found by its content, which depends on the formats. So if those differ, all records are
+    /// removed and added again.
+    pub fn record_changes(&self, before: &Self, mut report: impl FnMut(RecordChange)) {
+        if before.formats == self.formats {
+            self.diff_records(before, self.formats, &mut report);
+        } else {
+            let empty = Self::default();
+            empty.diff_records(before, before.formats, &mut report);
+            self.diff_records(&empty, self.formats, &mut report);
+        }
+    }
+
+    fn diff_records(&self, before: &Self, formats: Formats, report: impl FnMut(RecordChange)) {
+        let mut diff = Diff { before, after: self, formats, report };
 
         diff.items(|state| &state.services, |state, item| state.services = item);
         diff.items(|state| &state.subscriptions, |state, item| state.subscriptions = item);
@@ -86,9 +100,18 @@ impl State {
             |state, item| item.into_iter().for_each(|(_, job)| state.jobs.put(Arc::unwrap_or_clone(job))),
         );
 
-        diff.encoded_items(|state| state.sagas.open(), |_, saga| encode_part(&saga::snapshot_part(saga)));
-        diff.encoded_items(|state| state.sagas.ended(), |_, saga| encode_part(&saga::snapshot_part(saga)));
-        diff.encoded_items(|state| state.transactions.all(), |_, one| encode_part(&transaction_part(one)));
+        diff.encoded_items(
+            |state| state.sagas.open(),
+            |_, saga| encode_part(&saga::snapshot_part(saga, formats)),
+        );
+        diff.encoded_items(
+            |state| state.sagas.ended(),
+            |_, saga| encode_part(&saga::snapshot_part(saga, formats)),
+        );
+        diff.encoded_items(
+            |state| state.transactions.all(),
+            |_, one| encode_part(&transaction_part(one, formats)),
+        );
 
         diff.whole(|state| &state.deleted_topics, |state, all| state.deleted_topics = all);
         diff.whole(|state| &state.replaced_topics, |state, all| state.replaced_topics = all);
@@ -118,6 +141,7 @@ impl Machine {
 struct Diff<'a, F> {
     before: &'a State,
     after: &'a State,
+    formats: Formats,
     report: F,
 }
 
@@ -128,7 +152,10 @@ impl<F: FnMut(RecordChange)> Diff<'_, F> {
         map: fn(&State) -> &OrdMap<K, V>,
         set: fn(&mut State, OrdMap<K, V>),
     ) {
-        self.encoded_items(map, |key, value| encode_alone(set, OrdMap::unit(key.clone(), value.clone())));
+        let formats = self.formats;
+        self.encoded_items(map, |key, value| {
+            encode_alone(set, OrdMap::unit(key.clone(), value.clone()), formats)
+        });
     }
 
     fn encoded_items<K: Ord, V: PartialEq>(
@@ -154,21 +181,21 @@ impl<F: FnMut(RecordChange)> Diff<'_, F> {
         }
 
         if *old != T::default() {
-            (self.report)(RecordChange::Removed(encode_alone(set, old.clone())));
+            (self.report)(RecordChange::Removed(encode_alone(set, old.clone(), self.formats)));
         }
         if *new != T::default() {
-            (self.report)(RecordChange::Added(encode_alone(set, new.clone())));
+            (self.report)(RecordChange::Added(encode_alone(set, new.clone(), self.formats)));
         }
     }
 }
 
 /// The parts of a state that has nothing but this value.
-fn encode_alone<T>(set: fn(&mut State, T), value: T) -> Bytes {
+fn encode_alone<T>(set: fn(&mut State, T), value: T, formats: Formats) -> Bytes {
     let mut state = State::default();
     set(&mut state, value);
 
     let mut out = BytesMut::new();
-    write_parts(&state, &mut out);
+    write_parts(&state, formats, &mut out);
     out.freeze()
 }
 

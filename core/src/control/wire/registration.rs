@@ -1,5 +1,5 @@
-//! Registrations with a value for every setting, as the log stores them. Each version is written only for
-//! registrations that the one before cannot express. New settings go into [`super::settings`].
+//! Registrations with a value for every setting, as the log stores them. New settings go into
+//! [`super::settings`].
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use super::shared::{
 };
 use crate::codec::{CodecError, Envelope, decode_body};
 use crate::id::{InstanceId, ServiceName};
-use crate::registry::{BodyFormat, DeliveryMode, KeyOrdering, Registration};
+use crate::registry::{KeyOrdering, Registration};
 
 #[derive(Serialize, Deserialize)]
-struct RegisterV1 {
+pub(super) struct RegisterV1 {
     name: ServiceName,
     version: Option<Arc<str>>,
     instances: Vec<(InstanceId, Arc<str>, u16)>,
@@ -31,38 +31,38 @@ struct RegisterV1 {
 
 /// A registration with a health check that the first version cannot express.
 #[derive(Serialize, Deserialize)]
-struct RegisterV2 {
-    first: RegisterV1,
+pub(super) struct RegisterV2 {
+    pub(super) first: RegisterV1,
     check: HealthCheckV2,
 }
 
 /// A registration with a rate limit or breaker settings.
 #[derive(Serialize, Deserialize)]
-struct RegisterV3 {
-    second: RegisterV2,
-    limits: LimitsV1,
+pub(super) struct RegisterV3 {
+    pub(super) second: RegisterV2,
+    pub(super) limits: LimitsV1,
 }
 
 /// A registration with a path for transactions.
 #[derive(Serialize, Deserialize)]
-struct RegisterV4 {
-    second: RegisterV2,
-    limits: Option<LimitsV1>,
-    transactions_path: Arc<str>,
+pub(super) struct RegisterV4 {
+    pub(super) second: RegisterV2,
+    pub(super) limits: Option<LimitsV1>,
+    pub(super) transactions_path: Arc<str>,
 }
 
 /// A registration with settings that version 0.2 added.
 #[derive(Serialize, Deserialize)]
-struct RegisterV5 {
-    second: RegisterV2,
-    limits: Option<LimitsV1>,
-    transactions_path: Option<Arc<str>>,
-    options: ServiceOptionsV1,
+pub(super) struct RegisterV5 {
+    pub(super) second: RegisterV2,
+    pub(super) limits: Option<LimitsV1>,
+    pub(super) transactions_path: Option<Arc<str>>,
+    pub(super) options: ServiceOptionsV1,
 }
 
 /// A registration with another mode than `push`.
 #[derive(Serialize, Deserialize)]
-struct RegisterV6 {
+pub(super) struct RegisterV6 {
     fifth: RegisterV5,
     mode: DeliveryModeV1,
 }
@@ -192,50 +192,39 @@ impl From<RegisterV9> for Registration {
     }
 }
 
+impl From<&Registration> for RegisterV5 {
+    fn from(registration: &Registration) -> Self {
+        let Registration { delivery, retry, health_check, .. } = registration;
+        Self {
+            second: RegisterV2 { first: registration.into(), check: health_check.into() },
+            limits: LimitsV1::if_needed(delivery, registration.breaker),
+            transactions_path: registration.transactions_path.clone(),
+            options: ServiceOptionsV1::new(delivery, retry, health_check),
+        }
+    }
+}
+
+impl From<&Registration> for RegisterV6 {
+    fn from(registration: &Registration) -> Self {
+        Self { fifth: registration.into(), mode: registration.delivery.mode.into() }
+    }
+}
+
 pub(super) fn encode(registration: &Registration) -> Envelope {
-    let first = RegisterV1::from(registration);
-    let check = HealthCheckV2::from(&registration.health_check);
-    let limits = LimitsV1::if_needed(&registration.delivery, registration.breaker);
-    let options =
-        ServiceOptionsV1::new(&registration.delivery, &registration.retry, &registration.health_check);
-    let transactions_path = registration.transactions_path.clone();
-    let mode = registration.delivery.mode;
-    let body = registration.delivery.body;
-    let label = registration.label.clone();
-    let is_own_secret = registration.is_own_secret;
-    let needs_v7 = body != BodyFormat::Envelope || label.is_some() || is_own_secret;
-    let is_strict = registration.delivery.ordering == KeyOrdering::Strict;
-    if is_strict || needs_v7 || mode != DeliveryMode::Push {
-        let fifth = RegisterV5 { second: RegisterV2 { first, check }, limits, transactions_path, options };
-        let sixth = RegisterV6 { fifth, mode: mode.into() };
-        let seventh = RegisterV7 { sixth, body: body.into(), label, is_own_secret };
-        return if is_strict {
-            Envelope::required(KIND_REGISTER, 8, &RegisterV8(seventh))
-        } else if registration.publications_only {
-            Envelope::required(KIND_REGISTER, 9, &RegisterV9(seventh))
-        } else if needs_v7 {
-            Envelope::required(KIND_REGISTER, 7, &seventh)
-        } else {
-            Envelope::required(KIND_REGISTER, 6, &seventh.sixth)
-        };
+    let seventh = RegisterV7 {
+        sixth: registration.into(),
+        body: registration.delivery.body.into(),
+        label: registration.label.clone(),
+        is_own_secret: registration.is_own_secret,
+    };
+
+    if registration.delivery.ordering == KeyOrdering::Strict {
+        Envelope::required(KIND_REGISTER, 8, &RegisterV8(seventh))
+    } else if registration.publications_only {
+        Envelope::required(KIND_REGISTER, 9, &RegisterV9(seventh))
+    } else {
+        Envelope::required(KIND_REGISTER, 7, &seventh)
     }
-    if !options.is_empty() {
-        let second = RegisterV2 { first, check };
-        let body = RegisterV5 { second, limits, transactions_path, options };
-        return Envelope::required(KIND_REGISTER, 5, &body);
-    }
-    if let Some(transactions_path) = transactions_path {
-        let second = RegisterV2 { first, check };
-        return Envelope::required(KIND_REGISTER, 4, &RegisterV4 { second, limits, transactions_path });
-    }
-    if let Some(limits) = limits {
-        let second = RegisterV2 { first, check };
-        return Envelope::required(KIND_REGISTER, 3, &RegisterV3 { second, limits });
-    }
-    if HealthCheckV2::is_needed(&registration.health_check) {
-        return Envelope::required(KIND_REGISTER, 2, &RegisterV2 { first, check });
-    }
-    Envelope::required(KIND_REGISTER, 1, &first)
 }
 
 /// Reads a registration; `None` if it is something else, or of a later version.

@@ -11,17 +11,18 @@ use super::job::JobV1;
 use super::owned_service::{ServiceReplyV1, ServiceV9};
 use super::owners::ConflictV1;
 use super::record::RecordV1;
-use super::saga::{SagaRefusedV1, SagaShape, SagaV1, SagaV3};
+use super::saga::{SagaRefusedV1, SagaV1, SagaV3};
 use super::saga_tagged::SagaV4;
 use super::schedule::{ScheduleRefusedV1, ScheduleV1};
 use super::service::{
     ServiceV1, ServiceV2, ServiceV3, ServiceV4, ServiceV5, ServiceV6, ServiceV7, ServiceV8,
 };
-use super::shared::{DeliveryModeV1, HealthCheckV2};
+use super::shared::DeliveryModeV1;
 use super::transaction::{TransactionRefusedV1, TransactionV1, TransactionV2};
-use super::{KIND_REPLY, KIND_REPLY_SAGA, KIND_REPLY_SERVICE, KIND_REPLY_TRANSACTION, tagged};
+use super::{KIND_REPLY, KIND_REPLY_SAGA, KIND_REPLY_SERVICE, KIND_REPLY_TRANSACTION, tagged, v0_6};
 use crate::codec::{self, CodecError, Envelope, decode_body};
 use crate::control::{Refusal, Reply};
+use crate::formats::Formats;
 use crate::id::{MessageId, NodeId, RequestId};
 use crate::registry::Service;
 
@@ -112,7 +113,7 @@ impl From<RefusalV1> for Refusal {
 }
 
 #[derive(Serialize, Deserialize)]
-enum ReplyV1 {
+pub(super) enum ReplyV1 {
     Done,
     Cluster(u128),
     Admitted(NodeId),
@@ -136,57 +137,36 @@ enum ReplyV1 {
     SagaWithEnd(Box<SagaV3>),
 }
 
-fn service(service: &Service, created: bool, secret: Option<Arc<str>>) -> ReplyV1 {
-    if let Some(strict) = ServiceV8::if_needed(service) {
-        return ReplyV1::StrictService { service: Box::new(strict), created, secret };
+fn service(service: &Service, created: bool, secret: Option<Arc<str>>) -> Envelope {
+    if let Some(service) = ServiceV9::if_needed(service) {
+        let body = ServiceReplyV1 { service, created, secret: secret.as_deref().map(str::to_owned) };
+        return tagged::envelope(KIND_REPLY_SERVICE, 1, &body);
     }
-    if let Some(labelled) = ServiceV7::if_needed(service) {
-        return ReplyV1::LabelledService { service: Box::new(labelled), created, secret };
-    }
-    if let Some(with_mode) = ServiceV6::if_needed(service) {
-        return ReplyV1::ServiceWithMode { service: Box::new(with_mode), created, secret };
-    }
-    if let Some(with_options) = ServiceV5::if_needed(service) {
-        return ReplyV1::ServiceWithOptions { service: Box::new(with_options), created, secret };
-    }
-    if let Some(transacting) = ServiceV4::if_needed(service) {
-        return ReplyV1::TransactingService { service: Box::new(transacting), created, secret };
-    }
-    if let Some(limited) = ServiceV3::if_needed(service) {
-        return ReplyV1::LimitedService { service: Box::new(limited), created, secret };
-    }
-    if HealthCheckV2::is_needed(&service.health_check) {
-        return ReplyV1::CheckedService { service: Box::new(service.into()), created, secret };
-    }
-    ReplyV1::Service { service: Box::new(service.into()), created, secret }
+
+    let body = match ServiceV8::if_needed(service) {
+        Some(strict) => ReplyV1::StrictService { service: Box::new(strict), created, secret },
+        None => ReplyV1::LabelledService { service: Box::new(service.into()), created, secret },
+    };
+    Envelope::required(KIND_REPLY, 1, &body)
 }
 
-/// The reply in the oldest shape that holds it.
-fn envelope(reply: &Reply) -> Envelope {
+fn newest_version(reply: &Reply) -> Envelope {
     let first = match reply {
+        Reply::Service { service: shown, created, secret } => {
+            return service(shown, *created, secret.clone());
+        }
+        Reply::Transaction(transaction) => {
+            return Envelope::required(KIND_REPLY_TRANSACTION, 1, &TransactionV2::from(&**transaction));
+        }
+        Reply::Saga(saga) => return tagged::envelope(KIND_REPLY_SAGA, 1, &SagaV4::from(&**saga)),
         Reply::Done => ReplyV1::Done,
         Reply::Cluster(cluster) => ReplyV1::Cluster(*cluster),
         Reply::Admitted(node) => ReplyV1::Admitted(*node),
-        Reply::Service { service, created, secret } if let Some(service) = ServiceV9::if_needed(service) => {
-            let body =
-                ServiceReplyV1 { service, created: *created, secret: secret.as_deref().map(str::to_owned) };
-            return tagged::envelope(KIND_REPLY_SERVICE, 1, &body);
-        }
-        Reply::Service { service: shown, created, secret } => service(shown, *created, secret.clone()),
         Reply::Changed(count) => ReplyV1::Changed(*count),
         Reply::Refused(refusal) => ReplyV1::Refused(refusal.into()),
         Reply::Skipped => ReplyV1::Skipped,
         Reply::Breaker(record) => ReplyV1::Breaker(Box::new(RecordV1::from(&**record))),
-        Reply::Transaction(shown) if let Some(second) = TransactionV2::if_needed(shown) => {
-            return Envelope::required(KIND_REPLY_TRANSACTION, 1, &second);
-        }
-        Reply::Transaction(shown) => ReplyV1::Transaction(Box::new(TransactionV1::from(&**shown))),
         Reply::Job(job) => ReplyV1::Job(Box::new((**job).clone().into())),
-        Reply::Saga(saga) => match SagaShape::of(saga) {
-            SagaShape::V1(first) => ReplyV1::Saga(Box::new(first)),
-            SagaShape::V3(third) => ReplyV1::SagaWithEnd(Box::new(third)),
-            SagaShape::Tagged => return tagged::envelope(KIND_REPLY_SAGA, 1, &SagaV4::from(&**saga)),
-        },
         Reply::Schedule { schedule, created } => {
             ReplyV1::Schedule { schedule: Box::new((**schedule).clone().into()), created: *created }
         }
@@ -241,11 +221,21 @@ impl From<ReplyV1> for Reply {
     }
 }
 
+impl Reply {
+    /// Encodes it in the version that these formats write.
+    #[must_use]
+    pub fn encode_with(&self, formats: Formats) -> Vec<u8> {
+        let envelope = v0_6::encode(self, formats).unwrap_or_else(|| newest_version(self));
+
+        let mut out = BytesMut::new();
+        envelope.write(RequestId(Uuid::nil()), &mut out);
+        out.to_vec()
+    }
+}
+
 impl codec::Reply for Reply {
     fn encode(&self) -> Vec<u8> {
-        let mut out = BytesMut::new();
-        envelope(self).write(RequestId(Uuid::nil()), &mut out);
-        out.to_vec()
+        self.encode_with(Formats::OLDEST_SERVED)
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {

@@ -1,6 +1,5 @@
-//! Frozen shapes of sagas, and of the commands about them. What these cannot hold is written with
-//! [tagged fields](super::saga_tagged). Only a command of `Formats::V0_6` leads to such a saga, so all
-//! replicas switch at the same entry.
+//! Frozen shapes of sagas, and of the commands about them. The newest versions of a saga, of its start and of
+//! a signal have [tagged fields](super::saga_tagged).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +8,13 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::KIND_SAGA;
-use super::KIND_SNAPSHOT_SAGA;
 use super::frozen::{Optional, convert_all, frozen};
 use super::saga_tagged::{SagaV4, SignalCommandV4, StartV3};
-use super::tagged;
 use super::template::TemplateV1;
+use super::{KIND_SAGA, KIND_SNAPSHOT_SAGA, tagged, v0_6};
 use crate::codec::{CodecError, Envelope, decode_body};
 use crate::control::SagaCommand;
+use crate::formats::Formats;
 use crate::id::{MessageId, RequestId, SagaId, StepName};
 use crate::message::Fingerprint;
 use crate::origin::SagaPhase;
@@ -36,20 +34,11 @@ frozen!(struct ReportV1 of Report { outcome: OutcomeV1, reply: Option<Arc<str>>,
 frozen!(struct ResolutionV1 of Resolution { is_done: bool, by: Arc<str>, note: Arc<str> });
 
 #[derive(Serialize, Deserialize)]
-struct StepV1 {
-    name: StepName,
-    action: TemplateV1,
-    compensation: Option<TemplateV1>,
-    is_pivot: bool,
-}
-
-impl StepV1 {
-    /// `None` if the step waits.
-    fn new(step: &Step) -> Option<Self> {
-        let Step { name, action, compensation, is_pivot, wait_s, target: _ } = step.clone();
-        let action = action.filter(|_| wait_s.is_none())?.into();
-        Some(Self { name, action, compensation: compensation.map(Into::into), is_pivot })
-    }
+pub(super) struct StepV1 {
+    pub(super) name: StepName,
+    pub(super) action: TemplateV1,
+    pub(super) compensation: Option<TemplateV1>,
+    pub(super) is_pivot: bool,
 }
 
 impl From<StepV1> for Step {
@@ -61,27 +50,11 @@ impl From<StepV1> for Step {
 /// It lacks the end message.
 #[derive(Serialize, Deserialize)]
 pub(super) struct DefinitionV1 {
-    owner: Arc<str>,
-    idempotency_key: Option<(Arc<str>, Fingerprint)>,
-    timeout_s: u32,
-    steps: Vec<StepV1>,
-    traceparent: Option<Arc<str>>,
-}
-
-impl DefinitionV1 {
-    /// `None` if it has a key or a wait.
-    fn new(definition: &Definition) -> Option<Self> {
-        if definition.key.is_some() {
-            return None;
-        }
-        Some(Self {
-            steps: definition.steps.iter().map(StepV1::new).collect::<Option<_>>()?,
-            owner: Arc::clone(&definition.owner),
-            idempotency_key: definition.idempotency_key.clone(),
-            timeout_s: definition.timeout_s,
-            traceparent: definition.traceparent.clone(),
-        })
-    }
+    pub(super) owner: Arc<str>,
+    pub(super) idempotency_key: Option<(Arc<str>, Fingerprint)>,
+    pub(super) timeout_s: u32,
+    pub(super) steps: Vec<StepV1>,
+    pub(super) traceparent: Option<Arc<str>>,
 }
 
 impl From<DefinitionV1> for Definition {
@@ -109,35 +82,15 @@ frozen!(struct MoveV1 of Move {
 /// It lacks the end message, and the time of an erasure.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SagaV1 {
-    id: SagaId,
-    definition: DefinitionV1,
-    progress: ProgressV1,
-    cause: Option<CauseV1>,
-    was_restored: bool,
-    history: Vec<MoveV1>,
-    current: MoveV1,
-    created_at: Timestamp,
-    updated_at: Timestamp,
-}
-
-impl SagaV1 {
-    /// `None` if it needs tagged fields.
-    pub(super) fn new(saga: &Saga) -> Option<Self> {
-        if saga.is_abort_pending {
-            return None;
-        }
-        Some(Self {
-            definition: DefinitionV1::new(&saga.definition)?,
-            id: saga.id,
-            progress: saga.progress.into(),
-            cause: saga.cause.map(Into::into),
-            was_restored: saga.was_restored,
-            history: convert_all(saga.history.iter().cloned()),
-            current: saga.current.clone().into(),
-            created_at: saga.created_at,
-            updated_at: saga.updated_at,
-        })
-    }
+    pub(super) id: SagaId,
+    pub(super) definition: DefinitionV1,
+    pub(super) progress: ProgressV1,
+    pub(super) cause: Option<CauseV1>,
+    pub(super) was_restored: bool,
+    pub(super) history: Vec<MoveV1>,
+    pub(super) current: MoveV1,
+    pub(super) created_at: Timestamp,
+    pub(super) updated_at: Timestamp,
 }
 
 impl From<SagaV1> for Saga {
@@ -160,38 +113,19 @@ impl From<SagaV1> for Saga {
     }
 }
 
-/// Only an erased saga is written in this version.
+/// An erased saga.
 #[derive(Serialize, Deserialize)]
-struct ErasedSagaV2 {
-    saga: SagaV1,
-    erased_at: Timestamp,
+pub(super) struct ErasedSagaV2 {
+    pub(super) saga: SagaV1,
+    pub(super) erased_at: Timestamp,
 }
 
-/// Only a saga with an end message is written in this version.
+/// A saga with an end message.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SagaV3 {
-    saga: SagaV1,
-    erased_at: Option<Timestamp>,
-    on_end: TemplateV1,
-}
-
-/// A saga in the oldest shape that holds it.
-pub(super) enum SagaShape {
-    V1(SagaV1),
-    V3(SagaV3),
-    Tagged,
-}
-
-impl SagaShape {
-    pub(super) fn of(saga: &Saga) -> Self {
-        match (SagaV1::new(saga), saga.definition.on_end.clone()) {
-            (Some(first), None) => Self::V1(first),
-            (Some(first), Some(on_end)) => {
-                Self::V3(SagaV3 { saga: first, erased_at: saga.erased_at, on_end: on_end.into() })
-            }
-            (None, _) => Self::Tagged,
-        }
-    }
+    pub(super) saga: SagaV1,
+    pub(super) erased_at: Option<Timestamp>,
+    pub(super) on_end: TemplateV1,
 }
 
 impl From<SagaV3> for Saga {
@@ -218,7 +152,7 @@ frozen!(enum SagaRefusedV1 of Refused {
 });
 
 #[derive(Serialize, Deserialize)]
-enum SagaCommandV1 {
+pub(super) enum SagaCommandV1 {
     Start { id: SagaId, definition: DefinitionV1 },
     Advance { id: SagaId, message: MessageId, report: ReportV1 },
     Abort { id: SagaId },
@@ -260,17 +194,19 @@ impl From<SagaCommandV1> for SagaCommand {
 
 /// The start of a saga with an end message.
 #[derive(Serialize, Deserialize)]
-struct StartV2 {
-    id: SagaId,
-    definition: DefinitionV1,
-    on_end: TemplateV1,
+pub(super) struct StartV2 {
+    pub(super) id: SagaId,
+    pub(super) definition: DefinitionV1,
+    pub(super) on_end: TemplateV1,
 }
 
 pub(super) fn encode(command: &SagaCommand) -> Envelope {
     use SagaCommandV1 as V1;
 
     let first = match command.clone() {
-        SagaCommand::Start { id, definition, limits } => return encode_start(id, &definition, limits),
+        SagaCommand::Start { id, definition, limits } => {
+            return tagged::envelope(KIND_SAGA, 3, &StartV3::new(id, &definition, limits));
+        }
         SagaCommand::Signal { id, signal } => {
             return tagged::envelope(KIND_SAGA, 4, &SignalCommandV4::new(id, &signal));
         }
@@ -289,20 +225,6 @@ pub(super) fn encode(command: &SagaCommand) -> Envelope {
         SagaCommand::RequestAbort { id } => V1::RequestAbort { id },
     };
     Envelope::required(KIND_SAGA, 1, &first)
-}
-
-fn encode_start(id: SagaId, definition: &Definition, limits: Limits) -> Envelope {
-    let first = if limits == Limits::FIXED { DefinitionV1::new(definition) } else { None };
-
-    match (first, definition.on_end.clone()) {
-        (Some(definition), None) => {
-            Envelope::required(KIND_SAGA, 1, &SagaCommandV1::Start { id, definition })
-        }
-        (Some(definition), Some(on_end)) => {
-            Envelope::required(KIND_SAGA, 2, &StartV2 { id, definition, on_end: on_end.into() })
-        }
-        (None, _) => tagged::envelope(KIND_SAGA, 3, &StartV3::new(id, definition, limits)),
-    }
 }
 
 /// `None` for a version that this one does not know.
@@ -331,15 +253,9 @@ pub(super) fn size_hint(command: &SagaCommand) -> usize {
     }
 }
 
-pub(super) fn snapshot_part(saga: &Saga) -> Envelope {
-    match (SagaShape::of(saga), saga.erased_at) {
-        (SagaShape::V1(first), None) => Envelope::required(KIND_SNAPSHOT_SAGA, 1, &first),
-        (SagaShape::V1(first), Some(erased_at)) => {
-            Envelope::required(KIND_SNAPSHOT_SAGA, 2, &ErasedSagaV2 { saga: first, erased_at })
-        }
-        (SagaShape::V3(third), _) => Envelope::required(KIND_SNAPSHOT_SAGA, 3, &third),
-        (SagaShape::Tagged, _) => tagged::envelope(KIND_SNAPSHOT_SAGA, 4, &SagaV4::from(saga)),
-    }
+pub(super) fn snapshot_part(saga: &Saga, formats: Formats) -> Envelope {
+    v0_6::encode(saga, formats)
+        .unwrap_or_else(|| tagged::envelope(KIND_SNAPSHOT_SAGA, 4, &SagaV4::from(saga)))
 }
 
 pub(super) fn decode_part(envelope: &Envelope) -> Result<Saga, CodecError> {
@@ -358,7 +274,7 @@ pub(super) fn decode_part(envelope: &Envelope) -> Result<Saga, CodecError> {
 /// A saga as the archive keeps it.
 pub(in crate::control) fn saga_to_bytes(saga: &Saga) -> Vec<u8> {
     let mut out = BytesMut::new();
-    snapshot_part(saga).write(RequestId(Uuid::nil()), &mut out);
+    snapshot_part(saga, Formats::OLDEST_SERVED).write(RequestId(Uuid::nil()), &mut out);
     out.into()
 }
 

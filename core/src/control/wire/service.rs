@@ -1,5 +1,5 @@
-//! Frozen shapes of a whole service. Each version is written only for services that the one before cannot
-//! express. The last is in [`super::owned_service`].
+//! Frozen shapes of a whole service. The last is in [`super::owned_service`]. It holds only settings with
+//! owners, so topics, and services that have not been registered since 0.6, are written in version 7 or 8.
 
 use std::sync::Arc;
 
@@ -10,10 +10,11 @@ use super::shared::{
     BodyFormatV1, DeliveryModeV1, DeliveryV1, HealthCheckV1, HealthCheckV2, HealthV1, LimitsV1, RetryV1,
     ServiceOptionsV1,
 };
-use super::{KIND_SNAPSHOT_SERVICE, tagged};
+use super::{KIND_SNAPSHOT_SERVICE, tagged, v0_6};
 use crate::codec::{CodecError, Envelope, decode_body};
+use crate::formats::Formats;
 use crate::id::{InstanceId, ServiceName};
-use crate::registry::{BodyFormat, Instance, KeyOrdering, Pause, PauseCause, Secret, Service};
+use crate::registry::{Instance, KeyOrdering, Pause, PauseCause, Secret, Service};
 use crate::time::Timestamp;
 
 #[derive(Serialize, Deserialize)]
@@ -141,7 +142,7 @@ impl From<ServiceV1> for Service {
 /// A service with a health check that the first version cannot express.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ServiceV2 {
-    first: ServiceV1,
+    pub(super) first: ServiceV1,
     check: HealthCheckV2,
 }
 
@@ -160,16 +161,8 @@ impl From<ServiceV2> for Service {
 /// A service with a rate limit or breaker settings.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ServiceV3 {
-    second: ServiceV2,
-    limits: LimitsV1,
-}
-
-impl ServiceV3 {
-    /// `None` if an earlier version can express it.
-    pub(super) fn if_needed(service: &Service) -> Option<Self> {
-        let limits = LimitsV1::if_needed(&service.delivery, service.breaker)?;
-        Some(Self { second: service.into(), limits })
-    }
+    pub(super) second: ServiceV2,
+    pub(super) limits: LimitsV1,
 }
 
 impl From<ServiceV3> for Service {
@@ -183,18 +176,9 @@ impl From<ServiceV3> for Service {
 /// A service with a path for transactions.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ServiceV4 {
-    second: ServiceV2,
-    limits: Option<LimitsV1>,
-    transactions_path: Arc<str>,
-}
-
-impl ServiceV4 {
-    /// `None` if an earlier version can express it.
-    pub(super) fn if_needed(service: &Service) -> Option<Self> {
-        let transactions_path = service.transactions_path.clone()?;
-        let limits = LimitsV1::if_needed(&service.delivery, service.breaker);
-        Some(Self { second: service.into(), limits, transactions_path })
-    }
+    pub(super) second: ServiceV2,
+    pub(super) limits: Option<LimitsV1>,
+    pub(super) transactions_path: Arc<str>,
 }
 
 impl From<ServiceV4> for Service {
@@ -245,19 +229,11 @@ impl From<PauseV1> for Pause {
 /// A service with settings that version 0.2 added, or with details of its pause.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ServiceV5 {
-    second: ServiceV2,
-    limits: Option<LimitsV1>,
-    transactions_path: Option<Arc<str>>,
-    options: ServiceOptionsV1,
+    pub(super) second: ServiceV2,
+    pub(super) limits: Option<LimitsV1>,
+    pub(super) transactions_path: Option<Arc<str>>,
+    pub(super) options: ServiceOptionsV1,
     pause: Option<PauseV1>,
-}
-
-impl ServiceV5 {
-    /// `None` if an earlier version can express it.
-    pub(super) fn if_needed(service: &Service) -> Option<Self> {
-        let options = ServiceOptionsV1::new(&service.delivery, &service.retry, &service.health_check);
-        (!options.is_empty() || service.pause.is_some()).then(|| service.into())
-    }
 }
 
 impl From<&Service> for ServiceV5 {
@@ -292,13 +268,6 @@ pub(super) struct ServiceV6 {
     mode: DeliveryModeV1,
 }
 
-impl ServiceV6 {
-    /// `None` if an earlier version can express it.
-    pub(super) fn if_needed(service: &Service) -> Option<Self> {
-        (!service.is_pushed()).then(|| service.into())
-    }
-}
-
 impl From<&Service> for ServiceV6 {
     fn from(service: &Service) -> Self {
         Self { fifth: service.into(), mode: service.delivery.mode.into() }
@@ -321,13 +290,6 @@ pub(super) struct ServiceV7 {
     label: Option<Arc<str>>,
 }
 
-impl ServiceV7 {
-    /// `None` if an earlier version can express it.
-    pub(super) fn if_needed(service: &Service) -> Option<Self> {
-        (service.delivery.body != BodyFormat::Envelope || service.label.is_some()).then(|| service.into())
-    }
-}
-
 impl From<&Service> for ServiceV7 {
     fn from(service: &Service) -> Self {
         Self { sixth: service.into(), body: service.delivery.body.into(), label: service.label.clone() }
@@ -348,7 +310,7 @@ impl From<ServiceV7> for Service {
 pub(super) struct ServiceV8(ServiceV7);
 
 impl ServiceV8 {
-    /// `None` if an earlier version can express it.
+    /// `None` without strict ordering.
     pub(super) fn if_needed(service: &Service) -> Option<Self> {
         service.is_strict().then(|| Self(service.into()))
     }
@@ -363,25 +325,17 @@ impl From<ServiceV8> for Service {
 }
 
 /// A service as snapshots store it.
-pub(super) fn encode(service: &Service) -> Envelope {
+pub(super) fn snapshot_part(service: &Service, formats: Formats) -> Envelope {
+    if let Some(older) = v0_6::encode(service, formats) {
+        return older;
+    }
+
     if let Some(owned) = ServiceV9::if_needed(service) {
         tagged::envelope(KIND_SNAPSHOT_SERVICE, 9, &owned)
     } else if let Some(strict) = ServiceV8::if_needed(service) {
         Envelope::required(KIND_SNAPSHOT_SERVICE, 8, &strict)
-    } else if let Some(labelled) = ServiceV7::if_needed(service) {
-        Envelope::required(KIND_SNAPSHOT_SERVICE, 7, &labelled)
-    } else if let Some(with_mode) = ServiceV6::if_needed(service) {
-        Envelope::required(KIND_SNAPSHOT_SERVICE, 6, &with_mode)
-    } else if let Some(with_options) = ServiceV5::if_needed(service) {
-        Envelope::required(KIND_SNAPSHOT_SERVICE, 5, &with_options)
-    } else if let Some(transacting) = ServiceV4::if_needed(service) {
-        Envelope::required(KIND_SNAPSHOT_SERVICE, 4, &transacting)
-    } else if let Some(limited) = ServiceV3::if_needed(service) {
-        Envelope::required(KIND_SNAPSHOT_SERVICE, 3, &limited)
-    } else if HealthCheckV2::is_needed(&service.health_check) {
-        Envelope::required(KIND_SNAPSHOT_SERVICE, 2, &ServiceV2::from(service))
     } else {
-        Envelope::required(KIND_SNAPSHOT_SERVICE, 1, &ServiceV1::from(service))
+        Envelope::required(KIND_SNAPSHOT_SERVICE, 7, &ServiceV7::from(service))
     }
 }
 

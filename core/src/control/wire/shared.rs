@@ -101,8 +101,7 @@ enum CheckKindV2 {
     Ttl,
 }
 
-/// Adds checks by TCP and by heartbeat, and the removal of critical instances. Written only for checks that
-/// the first version cannot express.
+/// Adds checks by TCP and by heartbeat, and the removal of critical instances.
 #[derive(Serialize, Deserialize)]
 pub(super) struct HealthCheckV2 {
     kind: CheckKindV2,
@@ -112,12 +111,6 @@ pub(super) struct HealthCheckV2 {
     healthy: u8,
     unhealthy: u8,
     deregister_after_s: Option<u32>,
-}
-
-impl HealthCheckV2 {
-    pub(super) const fn is_needed(check: &HealthCheck) -> bool {
-        matches!(check.kind, CheckKind::Tcp | CheckKind::Ttl) || check.deregister_after_s.is_some()
-    }
 }
 
 impl From<&HealthCheck> for HealthCheckV2 {
@@ -246,12 +239,12 @@ impl From<RetryV1> for RetryPolicy {
     }
 }
 
-/// Settings that version 0.2 added. Written only if a service uses one.
+/// Settings that version 0.2 added.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ServiceOptionsV1 {
-    quoted_key: bool,
-    never_on: Vec<u16>,
-    check_headers: Option<Vec<(Arc<str>, Arc<str>)>>,
+    pub(super) quoted_key: bool,
+    pub(super) never_on: Vec<u16>,
+    pub(super) check_headers: Option<Vec<(Arc<str>, Arc<str>)>>,
 }
 
 impl ServiceOptionsV1 {
@@ -261,11 +254,6 @@ impl ServiceOptionsV1 {
             never_on: retry.never_on.clone(),
             check_headers: check.headers.clone(),
         }
-    }
-
-    /// Whether an earlier version can express it.
-    pub(super) const fn is_empty(&self) -> bool {
-        !self.quoted_key && self.never_on.is_empty() && self.check_headers.is_none()
     }
 
     pub(super) fn apply(

@@ -27,7 +27,7 @@ use super::{
     KIND_SNAPSHOT_REPLACED_TOPICS, KIND_SNAPSHOT_REPLICA_HASH, KIND_SNAPSHOT_REQUESTS,
     KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_RESTORED_AT, KIND_SNAPSHOT_RESTORED_SAGAS,
     KIND_SNAPSHOT_REVOCATION, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE,
-    KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION, owners, saga, service, tagged, topic,
+    KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION, owners, saga, service, tagged, topic, v0_6,
 };
 use crate::access::Revocation;
 use crate::breaker::{Config, Record};
@@ -57,17 +57,17 @@ struct HeaderV1 {
 
 /// Adds breakers.
 #[derive(Serialize, Deserialize)]
-struct HeaderV2 {
+pub(super) struct HeaderV2 {
     first: HeaderV1,
     breakers: u64,
     breaker_defaults: ConfigV1,
 }
 
-/// Adds transactions. A state without any is still written as version 2.
+/// Adds transactions.
 #[derive(Serialize, Deserialize)]
-struct HeaderV3 {
-    second: HeaderV2,
-    transactions: u64,
+pub(super) struct HeaderV3 {
+    pub(super) second: HeaderV2,
+    pub(super) transactions: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -208,16 +208,13 @@ fn header(state: &State, requests: &RequestTable) -> Envelope {
         services: state.services.len() as u64,
         requests: requests.len() as u64,
     };
-    let header = HeaderV2 {
+    let second = HeaderV2 {
         first,
         breakers: state.breakers.len() as u64,
         breaker_defaults: state.breaker_defaults.into(),
     };
-    let transactions = state.transactions.all().len() as u64;
-    if transactions == 0 {
-        return Envelope::required(KIND_SNAPSHOT, 2, &header);
-    }
-    Envelope::required(KIND_SNAPSHOT, 3, &HeaderV3 { second: header, transactions })
+    let header = HeaderV3 { second, transactions: state.transactions.all().len() as u64 };
+    v0_6::encode(&header, state.formats).unwrap_or_else(|| Envelope::required(KIND_SNAPSHOT, 3, &header))
 }
 
 /// Writes the parts of a [`Machine`].
@@ -229,7 +226,7 @@ pub(in crate::control) fn encode_snapshot(
     let mut out = BytesMut::new();
     let nil = RequestId(Uuid::nil());
     header(state, requests).write(nil, &mut out);
-    write_parts(state, &mut out);
+    write_parts(state, state.formats, &mut out);
     if let Some(hash) = replica_hash {
         Envelope::required(KIND_SNAPSHOT_REPLICA_HASH, 1, &hash).write(nil, &mut out);
     }
@@ -249,16 +246,16 @@ pub(in crate::control) fn encode_snapshot(
 }
 
 /// Writes all that the header does not hold of a state.
-pub(super) fn write_parts(state: &State, out: &mut BytesMut) {
+pub(super) fn write_parts(state: &State, formats: Formats, out: &mut BytesMut) {
     let nil = RequestId(Uuid::nil());
     for member in state.members.values() {
         Envelope::required(KIND_SNAPSHOT_MEMBER, 1, &MemberV1::from(member)).write(nil, out);
     }
     for service in state.services.values() {
-        service::encode(service).write(nil, out);
+        service::snapshot_part(service, formats).write(nil, out);
     }
-    let sagas =
-        state.sagas.open().values().chain(state.sagas.ended().values()).map(|one| saga::snapshot_part(one));
+    let sagas = state.sagas.open().values().chain(state.sagas.ended().values());
+    let sagas = sagas.map(|one| saga::snapshot_part(one, formats));
     for part in topic::snapshot_parts(state).chain(sagas).chain(schedule::snapshot_parts(state)) {
         part.write(nil, out);
     }
@@ -279,7 +276,7 @@ pub(super) fn write_parts(state: &State, out: &mut BytesMut) {
         }
     }
     for transaction in state.transactions.all().values() {
-        transaction_part(transaction).write(nil, out);
+        transaction_part(transaction, formats).write(nil, out);
     }
     if let Some(pause) = &state.transactions.pause {
         Envelope::required(KIND_SNAPSHOT_PAUSE, 1, &PauseV1::from(pause.clone())).write(nil, out);
@@ -332,7 +329,7 @@ pub(super) fn write_parts(state: &State, out: &mut BytesMut) {
         Envelope::required(KIND_SNAPSHOT_DISABLED_SCHEDULES, 1, &state.disabled_schedules).write(nil, out);
     }
     for one in state.jobs.all().values() {
-        job::snapshot_part(one).write(nil, out);
+        job::snapshot_part(one, formats).write(nil, out);
     }
     if !state.origins.is_empty() {
         let body = OriginsV1 { clusters: state.origins.to_vec() };

@@ -6,9 +6,10 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::KIND_SNAPSHOT_TRANSACTION;
 use super::frozen::{convert_all, frozen};
+use super::{KIND_SNAPSHOT_TRANSACTION, v0_6};
 use crate::codec::{CodecError, Envelope, decode_body};
+use crate::formats::Formats;
 use crate::id::{BranchId, MessageId, RequestId, ServiceName};
 use crate::time::Timestamp;
 use crate::transaction::{
@@ -39,15 +40,13 @@ impl From<ParticipantV1> for Participant {
     }
 }
 
-/// Each participant's own metadata, in the order of the participants. Written only if there is any.
+/// Each participant's own metadata, in the order of the participants.
 #[derive(Serialize, Deserialize)]
 pub(super) struct OwnMetadataV1(Vec<Option<Arc<str>>>);
 
 impl OwnMetadataV1 {
-    /// `None` if an earlier version can express it.
-    pub(super) fn if_needed<'a>(participants: impl Iterator<Item = &'a Participant>) -> Option<Self> {
-        let own: Vec<_> = participants.map(|participant| participant.metadata.clone()).collect();
-        own.iter().any(Option::is_some).then_some(Self(own))
+    pub(super) fn new<'a>(participants: impl Iterator<Item = &'a Participant>) -> Self {
+        Self(participants.map(|participant| participant.metadata.clone()).collect())
     }
 
     pub(super) fn apply<'a>(self, participants: impl Iterator<Item = &'a mut Participant>) {
@@ -203,12 +202,10 @@ pub(super) struct TransactionV2 {
     own_metadata: OwnMetadataV1,
 }
 
-impl TransactionV2 {
-    /// `None` if the first version can express it.
-    pub(super) fn if_needed(transaction: &Transaction) -> Option<Self> {
-        let own_metadata =
-            OwnMetadataV1::if_needed(transaction.branches.iter().map(|branch| &branch.participant))?;
-        Some(Self { first: transaction.into(), own_metadata })
+impl From<&Transaction> for TransactionV2 {
+    fn from(transaction: &Transaction) -> Self {
+        let participants = transaction.branches.iter().map(|branch| &branch.participant);
+        Self { first: transaction.into(), own_metadata: OwnMetadataV1::new(participants) }
     }
 }
 
@@ -221,18 +218,17 @@ impl From<TransactionV2> for Transaction {
 }
 
 /// A transaction as snapshots and archives store it.
-pub(super) fn transaction_part(transaction: &Transaction) -> Envelope {
-    match TransactionV2::if_needed(transaction) {
-        Some(second) => Envelope::required(KIND_SNAPSHOT_TRANSACTION, 2, &second),
-        None => Envelope::required(KIND_SNAPSHOT_TRANSACTION, 1, &TransactionV1::from(transaction)),
-    }
+pub(super) fn transaction_part(transaction: &Transaction, formats: Formats) -> Envelope {
+    v0_6::encode(transaction, formats).unwrap_or_else(|| {
+        Envelope::required(KIND_SNAPSHOT_TRANSACTION, 2, &TransactionV2::from(transaction))
+    })
 }
 
 /// A single transaction as an archive stores it: one envelope.
 #[must_use]
 pub fn transaction_to_bytes(transaction: &Transaction) -> Vec<u8> {
     let mut out = BytesMut::new();
-    transaction_part(transaction).write(RequestId(Uuid::nil()), &mut out);
+    transaction_part(transaction, Formats::OLDEST_SERVED).write(RequestId(Uuid::nil()), &mut out);
     out.to_vec()
 }
 

@@ -17,7 +17,7 @@ use crate::id::{BranchId, MessageId};
 use crate::transaction::{Begin, BranchEnd, Participant, RequestedPhase, TransactionId, Vote};
 
 #[derive(Serialize, Deserialize)]
-struct BeginV1 {
+pub(super) struct BeginV1 {
     owner: Arc<str>,
     key: Option<(Arc<str>, u64)>,
     participants: Vec<ParticipantV1>,
@@ -28,9 +28,9 @@ struct BeginV1 {
 }
 
 #[derive(Serialize, Deserialize)]
-struct EnlistV1 {
-    id: TransactionId,
-    participants: Vec<ParticipantV1>,
+pub(super) struct EnlistV1 {
+    pub(super) id: TransactionId,
+    pub(super) participants: Vec<ParticipantV1>,
 }
 
 /// A `Begin` with metadata for single participants.
@@ -154,22 +154,14 @@ impl From<BeginV1> for Begin {
 }
 
 fn begin(begin: &Begin) -> Envelope {
-    let first = BeginV1::from(begin);
-    match OwnMetadataV1::if_needed(begin.participants.iter()) {
-        Some(own_metadata) => Envelope::required(KIND_TRANSACTION_BEGIN, 2, &BeginV2 { first, own_metadata }),
-        None => Envelope::required(KIND_TRANSACTION_BEGIN, 1, &first),
-    }
+    let own_metadata = OwnMetadataV1::new(begin.participants.iter());
+    Envelope::required(KIND_TRANSACTION_BEGIN, 2, &BeginV2 { first: begin.into(), own_metadata })
 }
 
 fn enlist(id: TransactionId, participants: Vec<Participant>) -> Envelope {
-    let own_metadata = OwnMetadataV1::if_needed(participants.iter());
+    let own_metadata = OwnMetadataV1::new(participants.iter());
     let first = EnlistV1 { id, participants: convert_all(participants) };
-    match own_metadata {
-        Some(own_metadata) => {
-            Envelope::required(KIND_TRANSACTION_ENLIST, 2, &EnlistV2 { first, own_metadata })
-        }
-        None => Envelope::required(KIND_TRANSACTION_ENLIST, 1, &first),
-    }
+    Envelope::required(KIND_TRANSACTION_ENLIST, 2, &EnlistV2 { first, own_metadata })
 }
 
 pub(super) fn encode(command: &TransactionCommand) -> Envelope {

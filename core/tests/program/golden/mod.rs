@@ -1,5 +1,5 @@
 //! The control group's commands, replies and snapshots, in the bytes that every released version stores in
-//! logs and files. The tests only decode them: what was written once must be readable for ever.
+//! logs and files. What was written once must be readable for ever.
 //!
 //! `HUB_WRITE_GOLDEN=1` writes missing files, and never changes an existing one.
 
@@ -16,6 +16,7 @@ mod setting_owners;
 mod strict;
 mod topics;
 mod transaction;
+mod upgrade;
 mod waiting_sagas;
 
 use std::path::PathBuf;
@@ -488,8 +489,12 @@ fn request() -> RequestId {
     RequestId(Uuid::from_u128(CLUSTER))
 }
 
+fn folder() -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/0.1.0")
+}
+
 fn golden(name: &str, make: impl FnOnce() -> Vec<u8>) -> Bytes {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/0.1.0");
+    let folder = folder();
     let path = folder.join(format!("{name}.bin"));
     if std::env::var_os("HUB_WRITE_GOLDEN").is_some() && !path.exists() {
         std::fs::create_dir_all(&folder).unwrap();
@@ -498,8 +503,7 @@ fn golden(name: &str, make: impl FnOnce() -> Vec<u8>) -> Bytes {
     std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())).into()
 }
 
-#[test]
-fn commands_of_every_release_are_read() {
+fn all_commands() -> Vec<(&'static str, Command)> {
     let all = commands().into_iter().chain(breaker_commands()).chain(transaction::commands());
     let all = all
         .chain(decisions::commands())
@@ -515,9 +519,12 @@ fn commands_of_every_release_are_read() {
         "expedite_retries",
         Command::ExpediteRetries { service: name(), retries: RetryScope::All },
     )]);
-    for (name, expected) in
-        all.chain(service_options::commands()).chain(service_options::guarded()).chain(jobs::commands())
-    {
+    all.chain(service_options::commands()).chain(service_options::guarded()).chain(jobs::commands()).collect()
+}
+
+#[test]
+fn commands_of_every_release_are_read() {
+    for (name, expected) in all_commands() {
         let make = || {
             let mut out = BytesMut::new();
             expected.encode().write(request(), &mut out);
@@ -531,8 +538,7 @@ fn commands_of_every_release_are_read() {
     }
 }
 
-#[test]
-fn replies_of_every_release_are_read() {
+fn all_replies() -> Vec<(&'static str, Reply)> {
     let all = replies().into_iter().chain(breaker_replies()).chain(transaction::replies());
     let all = all
         .chain(topics::replies())
@@ -543,9 +549,12 @@ fn replies_of_every_release_are_read() {
         .chain(sagas::replies())
         .chain(waiting_sagas::replies())
         .chain(schedules::replies());
-    for (name, expected) in
-        all.chain(service_options::replies()).chain(jobs::replies()).chain(decisions::replies())
-    {
+    all.chain(service_options::replies()).chain(jobs::replies()).chain(decisions::replies()).collect()
+}
+
+#[test]
+fn replies_of_every_release_are_read() {
+    for (name, expected) in all_replies() {
         let bytes = golden(name, || expected.encode());
         assert_eq!(Reply::decode(&bytes).unwrap(), expected, "{name}");
     }

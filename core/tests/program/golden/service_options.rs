@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use hub_core::codec::Command as _;
 use hub_core::control::{Command, Gone, Machine, Reply, ServiceChange};
 use hub_core::delivery::RetryPolicy;
 use hub_core::formats::Formats;
@@ -118,17 +117,4 @@ fn snapshots_with_service_options_are_read() {
         Pause { cause: PauseCause::Asked, by: "ops".into(), comment: Some("Wartung".into()), since: at(11) };
     assert_eq!((found.paused, &found.pause), (true, &Some(pause)));
     assert_eq!(Machine::decode(machine.encode().into()).unwrap(), machine);
-}
-
-/// Nodes of version 0.1 read what a cluster writes before its upgrade is finished.
-#[test]
-fn what_the_first_version_can_say_is_written_as_it_wrote_it() {
-    for (name, command) in super::commands() {
-        let mut out = bytes::BytesMut::new();
-        command.encode().write(super::request(), &mut out);
-        assert_eq!(out, golden(name, Vec::new), "{name}");
-    }
-    for (name, reply) in super::replies() {
-        assert_eq!(hub_core::codec::Reply::encode(&reply), golden(name, Vec::new), "{name}");
-    }
 }
