@@ -30,12 +30,6 @@ fn string_enum(doc: &str, words: &[&str]) -> RefOr<Schema> {
 }
 
 schemas! {
-    /// The limit of a backlog.
-    BacklogBound = &["count", "bytes", "age", "scheduled"];
-
-    /// What is known about the outcome of a request that failed.
-    RequestOutcome = &["unknown", "committed", "aborted"];
-
     /// The state of a transaction, or `pending` for every state before its end.
     TransactionStatusFilter =
         &["active", "preparing", "prepared", "committing", "committed", "aborting", "aborted", "pending"];

@@ -88,8 +88,17 @@ pub fn deserialize<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
             Segment::Seq { index } => format!("/{index}"),
             other => pointer(&other.to_string()),
         });
-        Problem::fields(vec![FieldError::invalid(segments.collect::<String>(), error.inner().to_string())])
+        Problem::fields(vec![field_error(segments.collect(), error.inner())])
     })
+}
+
+/// Serde reports a missing field at the object that lacks it, and names it only in its message.
+fn field_error(path: String, error: &serde_json::Error) -> FieldError {
+    let message = error.to_string();
+    match message.strip_prefix("missing field `").and_then(|rest| rest.split_once('`')) {
+        Some((name, _)) => FieldError::invalid(path + &pointer(name), "is required"),
+        None => FieldError::invalid(path, message),
+    }
 }
 
 /// JSON text from the control state, to be shown as it is. It was checked before it was stored.
@@ -99,6 +108,11 @@ pub fn deserialize<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
 pub fn stored(text: &str) -> Result<&RawValue, Problem> {
     serde_json::from_str(text)
         .map_err(|error| Problem::internal().with_cause(format!("a stored text is not JSON: {error}")))
+}
+
+/// A copy of such a text, if there is one and the caller may see it.
+pub(crate) fn stored_if(is_shown: bool, text: Option<&str>) -> Result<Option<Box<RawValue>>, Problem> {
+    text.filter(|_| is_shown).map(|text| stored(text).map(ToOwned::to_owned)).transpose()
 }
 
 /// A parse error as a problem, with line and column.
@@ -479,6 +493,13 @@ mod tests {
             read(r#"{"size":"3"}"#).2,
             ["/size must be a whole number from 1 to 10: remove the quotes"]
         );
+    }
+
+    #[test]
+    fn a_derived_body_points_to_the_field_that_is_missing() {
+        let problem = deserialize::<hub_types::saga::SagaExpireInput>(b"{}").unwrap_err();
+        let errors = problem.into_fields("").unwrap();
+        assert_eq!(errors, [FieldError::invalid("/step", "is required")]);
     }
 
     #[test]

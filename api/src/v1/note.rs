@@ -2,13 +2,13 @@
 
 use hub_core::transaction::MAX_TEXT_BYTES;
 
-use crate::json::Reader;
+use crate::extract::bad_field;
+use crate::problem::Problem;
 
-/// Reads what an operator has done by hand.
-pub(super) fn read_note(reader: &mut Reader<'_, '_, '_>) -> String {
-    let Some(note) = reader.required_text("note") else { return String::new() };
+pub(super) fn check_note(note: &str) -> Result<(), Problem> {
     if note.trim().is_empty() || note.len() > MAX_TEXT_BYTES || note.chars().any(char::is_control) {
-        reader.invalid("note", format!("must be 1 to {MAX_TEXT_BYTES} bytes without control characters"));
+        let detail = format!("must be 1 to {MAX_TEXT_BYTES} bytes without control characters");
+        return Err(bad_field("/note", detail));
     }
-    note.into_owned()
+    Ok(())
 }

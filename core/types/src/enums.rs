@@ -189,6 +189,12 @@ enums! {
     /// What an entry of a timeline is. `copy`: a subscriber's copy of a publication.
     TimelineKind { Transaction, Saga, Message, Copy }
 
+    /// The limit of a backlog.
+    BacklogBound { Count, Bytes, Age, Scheduled }
+
+    /// What is known about the outcome of a request that failed.
+    RequestOutcome { Unknown, Committed, Aborted }
+
     /// A group of nodes that replicate the same data.
     #[derive(strum::Display)]
     Group { Control, Messages }

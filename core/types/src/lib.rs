@@ -27,6 +27,7 @@ pub mod origin;
 pub mod overview;
 pub mod parse;
 pub mod pattern;
+pub mod problem;
 pub mod raw_json;
 pub mod relay;
 pub mod revocation;

@@ -12,12 +12,12 @@ use hub_core::control::{Command, SagaCommand};
 use hub_core::error::code;
 use hub_core::port::Consistency;
 use hub_core::saga::{Refused, Saga, StuckReason};
+use hub_types::saga::{SagaKeyInput, SagaView};
 
-use super::input::SagaKey;
+use super::key::read_saga_key;
 use super::lookup::FoundSaga;
 use super::operate::withdraw;
 use super::rights::{may_abort, owns};
-use super::view::SagaView;
 use crate::extract::{Params, read_body, reject_preconditions};
 use crate::hub::Hub;
 use crate::json;
@@ -75,7 +75,7 @@ pub(super) async fn abort(
     operation_id = "abortSagaByKey",
     tag = "sagas",
     params(ReasonHeader, IdempotencyKeyHeader),
-    request_body = SagaKey,
+    request_body = SagaKeyInput,
     responses(
         (status = 200, description = "The saga as it is now.", body = SagaView),
         (status = 202, description = "As for an abort by id.", body = SagaView),
@@ -91,7 +91,7 @@ pub(super) async fn abort_by_key(
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
-    let key = json::read_valid(&body.bytes, SagaKey::read)?;
+    let key = json::read_valid(&body.bytes, read_saga_key)?;
 
     let found =
         FoundSaga::by_key(&hub, &change, &key, "abort", |saga| may_abort(&change.caller, saga)).await?;

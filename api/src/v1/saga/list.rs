@@ -13,11 +13,12 @@ use hub_core::id::{MessageId, SagaId, ServiceName};
 use hub_core::port::StoreError;
 use hub_core::saga::{Saga, Sagas, Status};
 use hub_core::time::Timestamp;
+use hub_types::saga::SagaPage;
 use uuid::Version;
 
 use super::lookup::{FoundSaga, archive, find_saga};
 use super::rights::is_visible;
-use super::view::{SagaItem, SagaPage};
+use super::view::saga_item;
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
 use crate::parameters::ConsistencyParam;
@@ -151,7 +152,7 @@ pub(super) async fn list(
         search(&hub, &caller, table, &filter, &pager).await?
     };
 
-    let items = found.sagas.iter().map(|saga| SagaItem::from(&**saga)).collect();
+    let items = found.sagas.iter().map(|saga| saga_item(saga)).collect();
     let page = SagaPage { items, next_cursor: found.next_cursor, searched_to: found.searched_to };
     Ok(control_read.respond(&hub, Json(page)))
 }

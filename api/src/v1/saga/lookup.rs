@@ -11,21 +11,22 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hub_core::control::{Reply, SagaArchive, State};
 use hub_core::error::code;
-use hub_core::id::{SagaId, ServiceName};
+use hub_core::id::{SagaId, ServiceName, StepName};
 use hub_core::port::Consistency;
-use hub_core::saga::{Refused, Saga, Sagas, StuckReason};
+use hub_core::saga::{Refused, Saga, Sagas, Step, StuckReason};
 use hub_types::command;
+use hub_types::message::WaitingFor;
+use hub_types::saga::SagaKeyInput;
 
-use super::input::SagaKey;
+use super::key::no_sender;
 use super::rights::{is_visible, sees_contents};
-use super::view::SagaView;
-use crate::extract::{Caller, bad_path, idempotency_key};
+use super::view::saga_view;
+use crate::extract::{Caller, bad_field, bad_path, idempotency_key};
 use crate::hub::Hub;
 use crate::long_poll::LongPoll;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, ChangeResult, set_revision_headers, unexpected_reply};
-use crate::v1::message::WaitingFor;
 use crate::v1::target_reason::append_target_reason;
 
 /// Only for a step that takes longer is its message read, so that a start costs no read of the store.
@@ -112,12 +113,13 @@ impl FoundSaga {
     pub(super) async fn by_key(
         hub: &Hub,
         change: &ChangeRequest,
-        key: &SagaKey,
+        key: &SagaKeyInput,
         purpose: &str,
         is_shown: impl Fn(&Saga) -> bool,
     ) -> Result<Self, Problem> {
         let request_key = idempotency_key(&change.headers)?;
-        let sender = key.sender(&change.caller)?;
+        let sender =
+            key.sender_service.as_ref().or(change.caller.0.service.as_ref()).ok_or_else(no_sender)?;
         let deadline = hub.deadline();
 
         let newest = Self::newest_with_key(hub, sender, &key.key, deadline).await?;
@@ -209,7 +211,7 @@ impl FoundSaga {
 
         let shows_contents = sees_contents(caller, &self.saga);
         let mut view =
-            SagaView::new(&self.saga, &late_signals, shows_contents, &hub.view.current(), hub.clock.now())?;
+            saga_view(&self.saga, &late_signals, shows_contents, &hub.view.current(), hub.clock.now())?;
 
         let is_delayed = self.saga.stuck_reason().is_some()
             || hub.clock.now().since(self.saga.updated_at) >= DELAYED_AFTER;
@@ -253,6 +255,16 @@ pub(crate) async fn find_saga(
 
     let archived = hub.store_call(deadline, hub.transactions.archived_saga(id, deadline)).await;
     Ok(archived.map_err(read_problem)?.map(Arc::new))
+}
+
+/// The step that a request names in `step`, with its index. It must be one that waits.
+pub(super) fn waiting_step<'a>(saga: &'a Saga, name: &StepName) -> Result<(usize, &'a Step), Problem> {
+    saga.definition.waiting_step(name).ok_or_else(|| {
+        let waiting = saga.definition.steps.iter().filter(|step| step.wait_s.is_some());
+        let names: Vec<&str> = waiting.map(|step| step.name.as_str()).collect();
+        let choice = if names.is_empty() { "it has none".to_owned() } else { names.join(", ") };
+        bad_field("/step", format!("must be a step of the saga that waits for a signal: {choice}"))
+    })
 }
 
 pub(crate) fn saga_id(text: &str) -> Result<SagaId, Problem> {

@@ -2,6 +2,7 @@
 
 mod abort;
 mod input;
+mod key;
 mod list;
 mod lookup;
 mod operate;
@@ -18,7 +19,7 @@ use utoipa_axum::routes;
 
 pub(super) use self::lookup::{find_saga, saga_id};
 pub(super) use self::rights::is_visible;
-pub(super) use self::view::{SagaItem, explain_interruption, explain_stuck};
+pub(super) use self::view::{explain_interruption, explain_stuck, saga_item};
 use crate::hub::Hub;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {

@@ -9,37 +9,26 @@ use axum::response::Response;
 use hub_core::access::Scope;
 use hub_core::control::{Command, SagaCommand};
 use hub_core::error::code;
-use hub_core::id::{MessageId, StepName};
+use hub_core::id::MessageId;
 use hub_core::message::Status;
 use hub_core::port::{CancelOutcome, Consistency, DeadLetterOutcome};
 use hub_core::saga::{Outcome, Refused, Resolution, Saga, Step};
 use hub_types::enums::SagaResolution;
-use hub_types::resolve::{SagaResolveInput, SagaRetryInput};
-use utoipa::ToSchema;
+use hub_types::saga::{SagaExpireInput, SagaResolveInput, SagaRetryInput, SagaView};
 
-use super::input::{read_resolve, waiting_step};
-use super::lookup::FoundSaga;
-use super::view::SagaView;
+use super::lookup::{FoundSaga, waiting_step};
 use crate::extract::{Params, read_body, read_optional_body, reject_preconditions};
 use crate::hub::Hub;
-use crate::json::{self, Reader};
+use crate::json;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::control::ChangeRequest;
+use crate::v1::note::check_note;
 
 const MAX_BODY_BYTES: usize = 4 << 10;
 /// No saga is stuck at this message. A command with it is refused, unless it repeats a request that has
 /// succeeded.
 const NO_MESSAGE: MessageId = MessageId(uuid::Uuid::nil());
-
-/// The step whose wait is to end.
-#[derive(ToSchema)]
-#[schema(example = json!({"step": "approve"}))]
-struct SagaExpireInput {
-    /// Its name.
-    #[schema(value_type = String, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
-    step: StepName,
-}
 
 /// Expire the wait of a saga
 ///
@@ -65,10 +54,7 @@ pub(super) async fn expire(
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
-    let input = json::read_valid(&body.bytes, |reader| {
-        Some(SagaExpireInput { step: reader.required("step", Reader::parsed)? })
-    })?;
-    let input = input.ok_or_else(Problem::internal)?;
+    let input: SagaExpireInput = json::deserialize(&body.bytes)?;
 
     let saga = FoundSaga::by_id(&hub, &change.caller, &id, Consistency::Linearizable).await?.saga;
     let (step, _) = waiting_step(&saga, &input.step)?;
@@ -110,9 +96,7 @@ pub(super) async fn retry(
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-    let SagaRetryInput { nothing_undone } = json::read_valid(&body.bytes, |reader| SagaRetryInput {
-        nothing_undone: reader.typed("nothing_undone", "true or false").unwrap_or(false),
-    })?;
+    let SagaRetryInput { nothing_undone } = json::deserialize(&body.bytes)?;
 
     let saga = FoundSaga::by_id(&hub, &change.caller, &id, Consistency::Linearizable).await?.saga;
     let work = async {
@@ -155,7 +139,9 @@ pub(super) async fn resolve(
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
-    let SagaResolveInput { outcome, note, step } = json::read_valid(&body.bytes, read_resolve)?;
+    let SagaResolveInput { outcome, note, step } = json::deserialize(&body.bytes)?;
+    check_note(&note)?;
+
     let is_done = outcome == SagaResolution::Done;
     let note = Arc::<str>::from(note);
     change.reason = Some(Arc::clone(&note));

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use hub_types::saga::SagaView;
 
 use super::lookup::FoundSaga;
-use super::view::SagaView;
 use crate::extract::{Caller, HalfClose, Params};
 use crate::hub::Hub;
 use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};

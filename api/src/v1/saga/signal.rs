@@ -12,14 +12,13 @@ use hub_core::error::{FieldError, code};
 use hub_core::id::{RequestId, StepName};
 use hub_core::port::Consistency;
 use hub_core::saga::{MAX_SIGNAL_BYTES, Outcome, Refused, Saga, Signal, SignalContent, Step};
+use hub_types::saga::{SagaSignalByKeyInput, SagaSignalInput, SagaView};
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
 use uuid::Uuid;
 
-use super::input::{SagaKey, waiting_step};
-use super::lookup::{FoundSaga, archive, saga_id};
+use super::key::read_saga_key;
+use super::lookup::{FoundSaga, archive, saga_id, waiting_step};
 use super::rights::{SIGNAL_SCOPES, is_signalling_service, may_signal, may_signal_any_step};
-use super::view::SagaView;
 use crate::extract::{Params, bad_field, fingerprint, read_body, reject_preconditions};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
@@ -31,63 +30,33 @@ use crate::v1::control::{ChangeRequest, submit};
 const MAX_BODY_BYTES: usize = 32 << 10;
 const MAX_REASON_CHARS: usize = 1_024;
 
-/// A signal for a step that waits.
-#[derive(ToSchema)]
-#[schema(example = json!({"step": "pay", "value": {"charge": "ch_1"}}))]
-struct SagaSignalInput<'a> {
-    /// The name of the step.
-    #[schema(value_type = String, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
-    step: StepName,
-    /// Any JSON of at most 4 KiB; default null. Later steps, compensations and the end message get it in
-    /// `signals`.
-    #[schema(value_type = Option<Value>)]
-    value: Option<&'a RawValue>,
-    /// A reason, in place of `value`: the saga compensates.
-    #[schema(min_length = 1, max_length = 1024)]
-    reject: Option<String>,
+fn read_signal<'a>(reader: &mut Reader<'a, '_, '_>) -> Option<SagaSignalInput<'a>> {
+    let step = reader.required("step", Reader::parsed);
+    let value = reader.value("value");
+    let reject = reader.string("reject");
+
+    if reject.as_ref().is_some_and(|reason| !(1..=MAX_REASON_CHARS).contains(&reason.chars().count())) {
+        reader.invalid("reject", format!("must be 1 to {MAX_REASON_CHARS} characters"));
+    } else if reject.is_some() && value.is_some() {
+        reader.invalid("reject", "cannot be combined with `value`");
+    }
+    Some(SagaSignalInput { step: step?, value, reject })
 }
 
-/// A signal for the newest saga with a key.
-#[derive(ToSchema)]
-#[schema(example = json!({"key": "order-7", "step": "approve", "value": {"by": "ada"}}))]
-struct SagaSignalByKeyInput<'a> {
-    #[serde(flatten)]
-    #[schema(inline)]
-    saga: SagaKey,
-    #[serde(flatten)]
-    #[schema(inline)]
-    signal: SagaSignalInput<'a>,
-}
-
-impl<'a> SagaSignalInput<'a> {
-    fn read(reader: &mut Reader<'a, '_, '_>) -> Option<Self> {
-        let step = reader.required("step", Reader::parsed);
-        let value = reader.value("value");
-        let reject = reader.string("reject");
-
-        if reject.as_ref().is_some_and(|reason| !(1..=MAX_REASON_CHARS).contains(&reason.chars().count())) {
-            reader.invalid("reject", format!("must be 1 to {MAX_REASON_CHARS} characters"));
-        } else if reject.is_some() && value.is_some() {
-            reader.invalid("reject", "cannot be combined with `value`");
-        }
-        Some(Self { step: step?, value, reject })
+/// What a signal says, if later steps can be given that.
+fn signal_content(hub: &Hub, input: &SagaSignalInput<'_>) -> Result<SignalContent, Problem> {
+    if let Some(reason) = &input.reject {
+        return Ok(SignalContent::Rejection(reason.as_str().into()));
     }
 
-    /// What it says, if later steps can be given that.
-    fn content(&self, hub: &Hub) -> Result<SignalContent, Problem> {
-        if let Some(reason) = &self.reject {
-            return Ok(SignalContent::Rejection(reason.as_str().into()));
-        }
-
-        let value = self.value.map_or("null", RawValue::get);
-        if value.len() > MAX_SIGNAL_BYTES {
-            let detail = format!("must be at most {MAX_SIGNAL_BYTES} bytes");
-            return Err(Problem::fields(vec![FieldError::too_large("/value", detail)]));
-        }
-        hub_core::json::scan(value, hub.options.get().limits.max_depth)
-            .map_err(|error| bad_field("/value", error.to_string()))?;
-        Ok(SignalContent::Value(value.into()))
+    let value = input.value.map_or("null", RawValue::get);
+    if value.len() > MAX_SIGNAL_BYTES {
+        let detail = format!("must be at most {MAX_SIGNAL_BYTES} bytes");
+        return Err(Problem::fields(vec![FieldError::too_large("/value", detail)]));
     }
+    hub_core::json::scan(value, hub.options.get().limits.max_depth)
+        .map_err(|error| bad_field("/value", error.to_string()))?;
+    Ok(SignalContent::Value(value.into()))
 }
 
 /// Signal a step of a saga
@@ -114,8 +83,8 @@ pub(super) async fn signal(
     admit_call(&change, params)?;
     let id = saga_id(&id)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
-    let input = json::read_valid(&body.bytes, SagaSignalInput::read)?.ok_or_else(Problem::internal)?;
-    let content = input.content(&hub)?;
+    let input = json::read_valid(&body.bytes, read_signal)?.ok_or_else(Problem::internal)?;
+    let content = signal_content(&hub, &input)?;
 
     let is_shown = |saga: &Saga| may_signal_any_step(&change.caller, saga);
     let found = FoundSaga::by_id_if(&hub, id, Consistency::Linearizable, is_shown).await?;
@@ -144,10 +113,10 @@ pub(super) async fn signal_by_key(
     admit_call(&change, params)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
     let input = json::read_valid(&body.bytes, |reader| {
-        Some(SagaSignalByKeyInput { saga: SagaKey::read(reader), signal: SagaSignalInput::read(reader)? })
+        Some(SagaSignalByKeyInput { saga: read_saga_key(reader), signal: read_signal(reader)? })
     });
     let SagaSignalByKeyInput { saga: key, signal: input } = input?.ok_or_else(Problem::internal)?;
-    let content = input.content(&hub)?;
+    let content = signal_content(&hub, &input)?;
 
     let is_shown = |saga: &Saga| may_signal_any_step(&change.caller, saga);
     let found = FoundSaga::by_key(&hub, &change, &key, &format!("signal {}", input.step), is_shown).await?;

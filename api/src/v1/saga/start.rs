@@ -13,10 +13,10 @@ use hub_core::control::{Command, Refusal, SagaCommand};
 use hub_core::id::{SagaId, ServiceName};
 use hub_core::message::Priority;
 use hub_core::saga::{MAX_DEFINITION_BYTES, RETENTION, Refused};
+use hub_types::saga::{SagaInput, SagaView};
 
-use super::input::SagaInput;
+use super::input::{admit, parse};
 use super::lookup::FoundSaga;
-use super::view::SagaView;
 use crate::extract::{
     Caller, HalfClose, Params, fingerprint, idempotency_key, read_body, reject_preconditions, tenant_of,
     without_tenants,
@@ -76,7 +76,7 @@ pub(super) async fn start(
     reject_preconditions(&headers)?;
     let key = idempotency_key(&headers)?;
     let body = read_body(&hub, &headers, body, MAX_DEFINITION_BYTES, false).await?;
-    let input = SagaInput::parse(&body.bytes)?;
+    let input = parse(&body.bytes)?;
     let hashed = without_tenants(&body.bytes);
     let tenant = key.as_ref().and_then(|_| tenant_of(&body.bytes));
     let key = key.map(|key| (Arc::from(key), RequestHash::new(&hashed, fingerprint).to_store()));
@@ -100,7 +100,7 @@ pub(super) async fn start(
     }
 
     let admission = Admission::immediate(&hub, &caller, &trace);
-    let definition = Arc::new(input.admit(&admission, key).await.map_err(|mut problem| {
+    let definition = Arc::new(admit(input, &admission, key).await.map_err(|mut problem| {
         admission.attribute(&mut problem, &String::from_utf8_lossy(&body.bytes));
         problem
     })?);

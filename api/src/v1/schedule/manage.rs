@@ -13,10 +13,11 @@ use hub_core::control::{self, Command, Reply, ScheduleChange, ScheduleCommand, S
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::ownership::{Change, Conflict, Owner, Update};
 use hub_core::schedule::{MAX_MESSAGE_BYTES, Refused, ScheduleField, ScheduleValues};
+use hub_types::schedule::{ScheduleFiredView, ScheduleInput, SchedulePatch, ScheduleView};
 
-use super::input::{ScheduleInput, SchedulePatch};
+use super::input::{admit, admit_patch, parse, parse_patch};
 use super::schedule_name;
-use super::view::{ScheduleFiredView, ScheduleView, views};
+use super::view::views;
 use crate::extract::{Caller, Params, read_body, reject_preconditions};
 use crate::hub::Hub;
 use crate::parameters::{IdempotencyKeyHeader, ManifestParams, PruneParam, ReasonHeader};
@@ -74,13 +75,13 @@ pub(super) async fn put(
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
-    let input = ScheduleInput::parse(&body.bytes)?;
+    let input = parse(&body.bytes)?;
     let state = hub.read_control(true, hub.deadline()).await?;
     let old = state.schedule_to_change(&name, only_sender(caller)?)?;
 
     let trace = without_correlation(trace);
     let admission = Admission { allow_unregistered, ..Admission::immediate(&hub, caller, &trace) };
-    let values = input.admit(&admission, old.map(|old| &*old.definition)).await?;
+    let values = admit(&input, &admission, old.map(|old| &*old.definition)).await?;
 
     // The dry run of a manifest comes before the manifest's own rules.
     if let Some(message) = values.message.as_ref().filter(|_| allow_unregistered && !is_dry_run) {
@@ -129,13 +130,13 @@ pub(super) async fn patch(
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
-    let (input, unset) = ScheduleInput::parse_patch(&body.bytes)?;
+    let (input, unset) = parse_patch(&body.bytes)?;
     let state = hub.read_control(true, hub.deadline()).await?;
     let old = state.schedule_to_change(&name, only_sender(caller)?)?;
 
     let trace = without_correlation(trace);
     let admission = Admission::immediate(&hub, caller, &trace);
-    let values = input.admit_patch(&admission, old.map(|old| &*old.definition)).await?;
+    let values = admit_patch(input, &admission, old.map(|old| &*old.definition)).await?;
 
     let update = Update::new(owners::operator_or_own(is_admin(caller)), Change::Patch { set: values, unset });
     let command = schedule_update(&hub, caller, name, update)?;

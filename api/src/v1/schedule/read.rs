@@ -8,9 +8,10 @@ use axum::response::Response;
 use hub_core::access::Scope;
 use hub_core::id::ScheduleName;
 use hub_core::schedule::Refused;
+use hub_types::schedule::{SchedulePage, ScheduleView};
 
 use super::schedule_name;
-use super::view::{SchedulePage, ScheduleView, views};
+use super::view::views;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::parameters::ConsistencyParam;

@@ -11,11 +11,12 @@ use axum::extract::State;
 use axum::response::Response;
 use hub_core::error::code;
 use hub_core::message::Filter;
+use hub_types::timeline::TimelineView;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use self::transactions::FoundTransactions;
-use self::view::{TimelineView, entries};
+use self::view::entries;
 use super::message::{ListQuery, MAX_LIMIT, Narrowing, label, preview_response, search, visible_messages};
 use super::transaction_lookup::SCOPES;
 use crate::extract::{Caller, Params};

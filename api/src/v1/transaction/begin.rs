@@ -17,11 +17,11 @@ use hub_core::port::Consistency;
 use hub_core::transaction::{
     Begin, Outcome, RETENTION, Refused, RequestedPhase, Status, Transaction, TransactionId,
 };
+use hub_types::transaction::{BegunView, DecidedView, TransactionInput};
 
 use super::decide::{await_commit, propose};
-use super::input::TransactionInput;
-use super::parse::{self, admit_messages, check_participants};
-use super::view::{BegunView, DecidedView};
+use super::parse::{self, BeginRequest, admit_messages, check_participants};
+use super::view::begun_view;
 use crate::extract::{
     Params, idempotency_key, read_optional_body, reject_preconditions, tenant_of, without_tenants,
 };
@@ -239,7 +239,7 @@ async fn require_same_tenants(
     })
 }
 
-fn begin_command(hub: &Hub, change: &ChangeRequest, request: TransactionInput<'_>) -> Begin {
+fn begin_command(hub: &Hub, change: &ChangeRequest, request: BeginRequest<'_>) -> Begin {
     let timeout = u32::try_from(hub.options.get().transaction_timeout.as_secs()).unwrap_or(u32::MAX);
     Begin {
         owner: change.caller.0.subject.as_str().into(),
@@ -334,7 +334,7 @@ async fn roll_back_after_rejection(
 }
 
 fn begin_response(hub: &Hub, found: &FoundTransaction) -> Response {
-    let view = Json(BegunView::from(&*found.transaction));
+    let view = Json(begun_view(&found.transaction));
     let mut response = found.respond(hub, (StatusCode::CREATED, view));
     set_etag(response.headers_mut(), found.transaction.version);
     response

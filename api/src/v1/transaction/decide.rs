@@ -13,9 +13,10 @@ use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::port::{Consistency, WaitUntil};
 use hub_core::transaction::{Outcome, Refused, RequestedPhase, Status, Transaction, TransactionId};
+use hub_types::transaction::{DecidedView, PreparedView};
 
-use super::view::{DecidedView, PreparedView, SplitView, describe_reason};
-use crate::branch_vote::BranchVote;
+use super::view::{decided_view, describe_reason, prepared_view, split_views};
+use super::vote::branch_vote;
 use crate::extract::{Params, if_match, reject_body, transaction_id};
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
@@ -146,9 +147,9 @@ fn rolled_back(transaction: &Transaction) -> Problem {
         .decision()
         .map(|decision| describe_reason(transaction, &decision.reason))
         .unwrap_or_default();
-    let votes = transaction.branches.iter().map(BranchVote::from).collect();
+    let votes = transaction.branches.iter().map(branch_vote).collect();
     let mut detail = format!("the transaction is rolled back: {why}");
-    for split in SplitView::all(transaction) {
+    for split in split_views(transaction) {
         detail.push_str(&format!("; {} did not follow: {}", split.service, split.note));
     }
     Problem::new(code::ROLLED_BACK, detail).transaction(transaction).votes(votes)
@@ -188,7 +189,7 @@ async fn await_phase2(
         hub.await_copy(decision.index).await.map_err(|problem| problem.transaction(&found.transaction))?;
     }
 
-    let mut view = DecidedView::new(&found.transaction, outcome, hub.view.current().database.loss.as_ref());
+    let mut view = decided_view(&found.transaction, outcome, hub.view.current().database.loss.as_ref());
     view.message_lost |= has_lost_message;
     Ok(found.respond(hub, (status, Json(view)).into_response()))
 }
@@ -243,7 +244,7 @@ pub(super) async fn prepare(
     if found.transaction.decision().is_some_and(|decision| decision.outcome == Outcome::Aborted) {
         return Err(rolled_back(&found.transaction));
     }
-    Ok(found.respond(&hub, Json(PreparedView::from(&*found.transaction))))
+    Ok(found.respond(&hub, Json(prepared_view(&found.transaction))))
 }
 
 /// Commit a transaction

@@ -8,22 +8,21 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
 use hub_core::control::TransactionCommand;
-use hub_core::error::FieldError;
 use hub_core::port::Consistency;
 use hub_core::transaction::{
     MAX_BRANCHES, MAX_PARTICIPANT_METADATA_BYTES, Participant, Transaction, TransactionId,
 };
+use hub_types::transaction::{AttachInput, AttachedView, BegunView, EnlistInput, RenewInput};
 
 use super::decide::{propose, propose_as_owner};
-use super::input::{AttachInput, EnlistInput, RenewInput};
 use super::parse::{self, admit_messages, check_participants};
-use super::view::{AttachedView, BegunView};
+use super::view::begun_view;
 use crate::extract::{
     Caller, Params, has_no_body, idempotency_key, read_body, reject_preconditions, reject_untyped_body,
     transaction_id,
 };
 use crate::hub::Hub;
-use crate::json::{self, Reader};
+use crate::json;
 use crate::problem::Problem;
 use crate::trace::Trace;
 use crate::v1::admission::{Admission, CommitScope, accept_and_attach, check_rate_limits, mark_replayed};
@@ -33,7 +32,7 @@ use crate::v1::transaction_lookup::{
 };
 
 /// Most bytes of a body that says little.
-const MAX_BODY: usize = 256 << 10;
+pub(super) const MAX_BODY: usize = 256 << 10;
 /// Most bytes of one that names participants.
 const MAX_PARTICIPANTS_BODY: usize = MAX_BODY + MAX_BRANCHES * MAX_PARTICIPANT_METADATA_BYTES;
 
@@ -45,29 +44,8 @@ fn path_transaction(change: &ChangeRequest, id: &str, params: Params) -> Result<
     transaction_id(id)
 }
 
-/// Reads a body that must be there.
-pub(super) async fn read<T>(
-    hub: &Arc<Hub>,
-    change: &ChangeRequest,
-    body: Body,
-    read: impl FnOnce(&mut Reader<'_, '_, '_>) -> T,
-) -> Result<(T, Vec<FieldError>), Problem> {
-    read_limited(MAX_BODY, hub, change, body, read).await
-}
-
-async fn read_limited<T>(
-    limit: usize,
-    hub: &Arc<Hub>,
-    change: &ChangeRequest,
-    body: Body,
-    read: impl FnOnce(&mut Reader<'_, '_, '_>) -> T,
-) -> Result<(T, Vec<FieldError>), Problem> {
-    let body = read_body(hub, &change.headers, body, limit, false).await?;
-    json::read_fields(&body.bytes, read)
-}
-
 fn transaction_response(hub: &Hub, found: &FoundTransaction) -> Response {
-    let mut response = found.respond(hub, Json(BegunView::from(&*found.transaction)));
+    let mut response = found.respond(hub, Json(begun_view(&found.transaction)));
     set_etag(response.headers_mut(), found.transaction.version);
     response
 }
@@ -104,8 +82,10 @@ pub(super) async fn enlist(
     body: Body,
 ) -> Result<Response, Problem> {
     let id = path_transaction(&change, &id, params)?;
-    let (EnlistInput { participants: request }, mut errors) =
-        read_limited(MAX_PARTICIPANTS_BODY, &hub, &change, body, parse::enlist).await?;
+    let body = read_body(&hub, &change.headers, body, MAX_PARTICIPANTS_BODY, false).await?;
+    let (request, mut errors) = json::read_fields(&body.bytes, parse::enlist)?;
+    drop(body);
+
     let deadline = hub.deadline();
     let found = find(&hub, id, Consistency::Stale, deadline).await?;
     may_enlist(&change.caller, &found.transaction, request.iter().map(|(_, who)| who))?;
@@ -176,7 +156,7 @@ pub(super) async fn attach(
     let id = path_transaction(&change, &id, params)?;
     let key = idempotency_key(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, hub.options.get().max_atomic_bytes, false).await?;
-    let (AttachInput { messages: texts }, mut errors) = json::read_fields(&body.bytes, parse::attach)?;
+    let (texts, mut errors) = json::read_fields(&body.bytes, parse::attach)?;
 
     // Check the transaction and the messages.
     let deadline = hub.deadline();
@@ -203,7 +183,7 @@ pub(super) async fn attach(
     let joined = accept_and_attach(&hub, id, messages, None, deadline).await;
     rate_limits.add_headers(joined.map(|(found, accepted)| {
         let is_repeat = accepted.iter().all(|message| message.replayed);
-        let view = AttachedView { id, version: found.transaction.version, messages: accepted };
+        let view = AttachedView { id: id.0, version: found.transaction.version, messages: accepted };
         let mut response = found.respond(&hub, (StatusCode::ACCEPTED, Json(view)));
         if is_repeat {
             mark_replayed(&mut response);

@@ -12,8 +12,9 @@ use hub_core::control;
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Status, Transaction, TransactionId};
+use hub_types::transaction::TransactionPage;
 
-use super::view::{PauseView, TransactionItem, TransactionPage};
+use super::view::{pause_view, transaction_item};
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
 use crate::parameters::ConsistencyParam;
@@ -85,14 +86,11 @@ impl ListQuery {
             .filter_map(|transaction| visible(caller, transaction))
             .filter(|transaction| self.matches(transaction, now))
             .filter(|transaction| !self.stuck || needs_operator(transaction, state, term));
-        let items: Vec<_> = fitting
-            .by_ref()
-            .take(self.limit)
-            .map(|transaction| TransactionItem::from(&*transaction))
-            .collect();
+        let items: Vec<_> =
+            fitting.by_ref().take(self.limit).map(|transaction| transaction_item(&transaction)).collect();
         let last = items.last().map(|item| item.id.to_string());
         let next_cursor = last.filter(|_| fitting.next().is_some());
-        TransactionPage { items, next_cursor, pause: state.transactions.pause.as_ref().map(PauseView::from) }
+        TransactionPage { items, next_cursor, pause: state.transactions.pause.as_ref().map(pause_view) }
     }
 }
 

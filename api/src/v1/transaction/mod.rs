@@ -2,13 +2,13 @@
 
 mod begin;
 mod decide;
-mod input;
 mod join;
 mod list;
 mod operate;
 mod parse;
 mod read;
 mod view;
+mod vote;
 mod waiting;
 
 use std::sync::Arc;
@@ -16,13 +16,7 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub use view::{
-    AttachedView, BegunView, BranchView, DecidedView, OutcomeView, PauseView, PausedView, Phase2,
-    PreparedView, SplitView, StepView, TransactionItem, TransactionPage, TransactionView,
-};
-
-pub use crate::branch_vote::BranchVote;
-
+pub(super) use self::view::transaction_item;
 use crate::hub::Hub;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {

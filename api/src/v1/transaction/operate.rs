@@ -13,18 +13,19 @@ use hub_core::error::code;
 use hub_core::id::BranchId;
 use hub_core::port::Consistency;
 use hub_core::transaction::{BranchEnd, Pause, Refused, Transaction};
-use hub_types::resolve::ResolveInput;
+use hub_types::transaction::{BranchView, PausedView, ResolveInput};
 
 use super::decide::propose;
-use super::join::read;
-use super::view::{BranchView, PausedView};
-use crate::extract::{Params, reject_preconditions, transaction_id};
+use super::join::MAX_BODY;
+use super::view::branch_view;
+use crate::extract::{Params, read_body, reject_preconditions, transaction_id};
 use crate::hub::Hub;
+use crate::json;
 use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
 use crate::v1::consumer::shorten_leases;
 use crate::v1::control::{ChangeRequest, set_revision_headers};
-use crate::v1::note::read_note;
+use crate::v1::note::check_note;
 use crate::v1::transaction_lookup::find;
 
 /// Resolve a branch by hand
@@ -54,11 +55,9 @@ pub(super) async fn resolve(
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let id = transaction_id(&id)?;
-    let (input, errors) =
-        read(&hub, &change, body, |reader| ResolveInput { note: read_note(reader) }).await?;
-    if !errors.is_empty() {
-        return Err(Problem::fields(errors));
-    }
+    let body = read_body(&hub, &change.headers, body, MAX_BODY, false).await?;
+    let input: ResolveInput = json::deserialize(&body.bytes)?;
+    check_note(&input.note)?;
 
     let note = Arc::<str>::from(input.note);
     change.reason = Some(Arc::clone(&note));
@@ -80,7 +79,7 @@ pub(super) async fn resolve(
         if found.archived && !is_resolved(&found.transaction, &branch, &by, &note)? {
             return Err(Refused::NotOpen.into());
         }
-        let shown = found.transaction.branch(&branch).map(BranchView::from).ok_or(Refused::NoBranch)?;
+        let shown = found.transaction.branch(&branch).map(branch_view).ok_or(Refused::NoBranch)?;
         Ok(found.respond(&hub, Json(shown)))
     };
     change.audited(&hub, "transaction.resolve", format!("{id}/{branch}"), work).await

@@ -8,9 +8,10 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use hub_core::port::{Consistency, WaitUntil};
 use hub_core::transaction::Status;
+use hub_types::transaction::{OutcomeView, TransactionView};
 
 use super::decide::wait;
-use super::view::{OutcomeView, TransactionView};
+use super::view::{outcome_view, transaction_view};
 use super::waiting::waiting_for;
 use crate::extract::{Caller, HalfClose, Params, transaction_id};
 use crate::hub::Hub;
@@ -51,7 +52,7 @@ pub(super) async fn get(
     params.finish()?;
     let mut found = find(&hub, transaction_id(&id)?, consistency, hub.deadline()).await?;
     found.transaction = require_visible(&caller, &found.transaction)?;
-    let mut view = TransactionView::from(&*found.transaction);
+    let mut view = transaction_view(&found.transaction);
     if found.transaction.decision().is_some() && !found.archived {
         let state = hub.view.current();
         for (branch, shown) in found.transaction.branches.iter().zip(&mut view.participants) {
@@ -115,5 +116,5 @@ pub(super) async fn outcome(
             () = half_close.wait() => {}
         }
     }
-    Ok(found.respond(&hub, Json(OutcomeView::from(&*found.transaction))))
+    Ok(found.respond(&hub, Json(outcome_view(&found.transaction))))
 }

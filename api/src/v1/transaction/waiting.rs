@@ -5,8 +5,9 @@ use hub_core::registry::Instance;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Branch, BranchEnd, TransactionId};
 use hub_types::command;
+use hub_types::message::WaitingFor;
 
-use crate::v1::message::{WaitingFor, breaker_blocker};
+use crate::v1::message::breaker_blocker;
 
 /// Why a branch of the transaction `id` has not followed the decision yet. `retry_at` is the time until which
 /// the breaker of its service is open.
