@@ -9,8 +9,8 @@ use crate::id::ServiceName;
 use crate::job::JobId;
 use crate::topic::Subscription;
 
-/// A command about a topic. Needs [`Formats::V0_3`](crate::formats::Formats::V0_3). Those about a subscription leave
-/// it without owners, unlike a [`SubscriptionUpdate`](super::SubscriptionUpdate).
+/// A command about a topic. Needs [`Formats::V0_3`](crate::formats::Formats::V0_3). Those about a
+/// subscription leave it without owners, unlike a [`SubscriptionUpdate`](super::SubscriptionUpdate).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopicCommand {
     /// Removes a topic with its subscriptions, but never a service. Replies with `Done`.

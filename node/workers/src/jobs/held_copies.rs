@@ -1,5 +1,5 @@
-//! Releases the copies that have waited for a [backfill](hub_core::backfill::Backfill), once its job has ended,
-//! and ends its phases.
+//! Releases the copies that have waited for a [backfill](hub_core::backfill::Backfill), once its job has
+//! ended, and ends its phases.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
