@@ -1,7 +1,6 @@
 //! The health of this node, for load balancers, users and Prometheus. No token is needed, except for
 //! `/metrics` if so configured.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +12,8 @@ use axum::response::{IntoResponse, Response};
 use hub_core::error::code;
 use hub_core::port::{CheckStatus, Readiness};
 use hub_types::cluster::CheckView;
+use hub_types::health::{HealthReport, Leaders};
 use prometheus::{Encoder, TextEncoder};
-use serde::Serialize;
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -87,35 +85,6 @@ fn check_lines(readiness: &Readiness) -> Vec<String> {
     readiness.checks.iter().map(line).collect()
 }
 
-/// Health of a node.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = Health)]
-pub struct HealthReport {
-    /// `ok`, `degraded` or `failing`: the worst of the checks.
-    #[schema(value_type = crate::enums::CheckStatus)]
-    pub status: &'static str,
-    /// The node.
-    pub node_id: u64,
-    /// Its software version.
-    pub version: String,
-    /// The leaders, as far as the node knows.
-    pub leaders: Leaders,
-    /// Each check by its name.
-    pub checks: BTreeMap<&'static str, CheckView>,
-}
-
-/// The leaders of the groups; null if unknown.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Leaders {
-    /// Of `control`.
-    #[schema(required = true)]
-    pub control: Option<u64>,
-    /// Of `messages`; absent if a database stores the messages.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>, required = false)]
-    pub messages: Option<Option<u64>>,
-}
-
 /// Show this node's health
 ///
 /// A summary for users. The status is always 200; load balancers use `/readyz`.
@@ -130,10 +99,13 @@ async fn health(State(hub): State<Arc<Hub>>) -> Json<HealthReport> {
     let readiness = hub.cluster.readiness();
     let cluster = hub.cluster.status();
     let show = |check: &hub_core::port::Check| {
-        (check.name, CheckView { status: check.status.into_str().to_owned(), detail: check.detail.clone() })
+        (
+            check.name.to_owned(),
+            CheckView { status: check.status.into_str().to_owned(), detail: check.detail.clone() },
+        )
     };
     Json(HealthReport {
-        status: readiness.status().into_str(),
+        status: readiness.status().into_str().to_owned(),
         node_id: cluster.node_id.0,
         version: hub.options.get().version.clone(),
         leaders: Leaders {

@@ -2,7 +2,6 @@
 
 mod audit_quota;
 pub mod auth;
-mod branch_vote;
 mod challenge;
 mod current_stats;
 mod dead_letter_limit;

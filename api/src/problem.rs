@@ -11,12 +11,11 @@ use hub_core::error::{CATALOGUE, Code, Explanation, FieldError, code};
 use hub_core::id::{SagaId, ServiceName};
 use hub_core::saga;
 use hub_core::transaction::{Outcome, Status, Transaction, TransactionId};
-use serde::Serialize;
+use hub_types::problem::{BranchVote, FieldProblem, Problem as ProblemBody};
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
 
-use crate::branch_vote::BranchVote;
 use crate::challenge::challenge;
+
 /// The media type of problems.
 pub const PROBLEM_JSON: &str = "application/problem+json";
 
@@ -27,26 +26,6 @@ const TYPE_BASE: &str = "urn:message-hub:problem:";
 const MAX_DETAIL_BYTES: usize = 2_048;
 /// Longest pointer or detail of one field, in bytes.
 const MAX_FIELD_TEXT_BYTES: usize = 512;
-
-/// One field that is wrong.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
-pub struct FieldProblem {
-    /// JSON pointer (RFC 6901) into the request's body.
-    #[schema(example = "/target_service")]
-    pub pointer: String,
-    /// The code for this field, if it differs from the code of the problem.
-    #[schema(example = "HUB-1003")]
-    pub code: String,
-    /// What is wrong with it.
-    #[schema(example = "is required")]
-    pub detail: String,
-}
-
-impl From<&FieldError> for FieldProblem {
-    fn from(error: &FieldError) -> Self {
-        Self { pointer: error.pointer.clone(), code: error.code.to_string(), detail: error.detail.clone() }
-    }
-}
 
 /// A response that is not a success. Handlers return it as a value; the outermost layer writes it, with the
 /// request's trace id and path.
@@ -85,111 +64,42 @@ struct ProblemExtensions {
     item_problems: Vec<Problem>,
 }
 
+impl ProblemExtensions {
+    /// A body with only these fields.
+    fn body(&self) -> ProblemBody {
+        let field_problem = |error: &FieldError| FieldProblem {
+            pointer: error.pointer.clone(),
+            code: error.code.to_string(),
+            detail: error.detail.clone(),
+        };
+
+        ProblemBody {
+            retry_after_ms: self.retry_after.map(millis),
+            errors: self.errors.iter().map(field_problem).collect(),
+            outcome: self.outcome.map(str::to_owned),
+            message_id: self.message_id.clone(),
+            message_ids: self.message_ids.clone(),
+            message_status: self.message_status.map(str::to_owned),
+            results: self.results.clone(),
+            violated_policies: self.violated_policies.iter().copied().map(str::to_owned).collect(),
+            saga_open: self.saga_open,
+            saga_id: self.saga.map(|(id, _)| id),
+            saga_status: self.saga.map(|(_, status)| status.into_str().to_owned()),
+            saga_compensating: self.saga_compensating,
+            saga_equal: self.saga_equal,
+            compensated_by: self.compensated_by.as_ref().map(ServiceName::to_string),
+            bound: self.bound.map(str::to_owned),
+            transaction_id: self.transaction.map(|id| id.0),
+            transaction_status: self.transaction_status.map(|status| status.into_str().to_owned()),
+            votes: self.votes.clone(),
+            ..ProblemBody::default()
+        }
+    }
+}
+
 /// The problems of the messages that a batch has refused, although its response is a success.
 #[derive(Clone)]
 pub(crate) struct ItemProblems(pub(crate) Vec<Problem>);
-
-/// A problem as it is written.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = Problem)]
-pub struct Body<'a> {
-    /// A URN that ends in the code.
-    #[serde(rename = "type")]
-    #[schema(example = "urn:message-hub:problem:HUB-1003")]
-    kind: String,
-    /// The same for every occurrence of the code.
-    title: &'static str,
-    /// The HTTP status.
-    #[schema(example = 422)]
-    status: u16,
-    /// What happened this time.
-    detail: &'a str,
-    /// The path of the request.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    instance: Option<&'a str>,
-    /// The stable code; `message-hub explain` shows the cause and the solution.
-    #[schema(example = "HUB-1003")]
-    code: String,
-    /// What to do about it, the same for every occurrence of the code. The results of a batch leave it out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cure: Option<&'static str>,
-    /// Identifies this request in the log.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    trace_id: Option<&'a str>,
-    /// Milliseconds after which a retry may succeed; also sent as `Retry-After`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    retry_after_ms: Option<u64>,
-    /// The fields that are wrong: at most the first 20.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
-    errors: Vec<FieldProblem>,
-    /// `unknown`: the request may or may not have taken effect. For a transaction: `committed` or `aborted`,
-    /// once it is decided.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<crate::enums::RequestOutcome>)]
-    outcome: Option<&'static str>,
-    /// The message that the problem is about.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    message_id: Option<&'a str>,
-    /// The messages of a batch whose outcome is unknown, in order; null for one that was refused.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    message_ids: Option<&'a [Option<String>]>,
-    /// The state of the message that did not allow the change.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<crate::enums::MessageStatus>)]
-    message_status: Option<&'static str>,
-    /// The result for each message of a batch.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Vec<Object>>)]
-    results: Option<&'a RawValue>,
-    /// The limits that were exceeded, as named in `RateLimit-Policy`.
-    #[serde(rename = "violated-policies", skip_serializing_if = "<[&str]>::is_empty")]
-    #[schema(required = false, value_type = Vec<String>, example = json!(["caller"]))]
-    violated_policies: &'a [&'static str],
-    /// For a saga that is not shown: whether one with this id is open. Until it is not, a participant must
-    /// keep its records.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    saga_open: Option<bool>,
-    /// The saga that holds the key, or that has refused the signal.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = "uuid")]
-    saga_id: Option<SagaId>,
-    /// Its state.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<crate::enums::SagaStatus>)]
-    saga_status: Option<&'static str>,
-    /// Whether the saga that holds the key compensates, or may be about to. The key is then soon free.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
-    saga_compensating: bool,
-    /// Whether the saga that holds the key has the same steps and contents as the request.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
-    saga_equal: bool,
-    /// For a late signal: the service that gets the compensation of the step. Absent if nobody does, or if
-    /// the token cannot send as that service.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    compensated_by: Option<&'a str>,
-    /// Which bound of the target's backlog is reached: `count`, `bytes`, `age` or `scheduled`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<crate::enums::BacklogBound>)]
-    bound: Option<&'static str>,
-    /// The transaction that the problem is about.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = "uuid")]
-    transaction_id: Option<TransactionId>,
-    /// The current state of the transaction.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<crate::enums::TransactionStatus>)]
-    transaction_status: Option<Status>,
-    /// False: the transaction should have been prepared or committed, but was rolled back.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    prepared: Option<bool>,
-    /// The participants' votes, if they are the cause.
-    #[serde(skip_serializing_if = "<[BranchVote]>::is_empty")]
-    #[schema(required = false)]
-    votes: &'a [BranchVote],
-}
 
 /// The catalogue's entry of a code.
 #[must_use]
@@ -489,37 +399,18 @@ impl Problem {
 
     /// As it is written, for the request `trace_id` of the path `instance`.
     #[must_use]
-    pub fn body<'a>(&'a self, trace_id: Option<&'a str>, instance: Option<&'a str>) -> Body<'a> {
-        let parts = self.extensions.as_deref();
-        Body {
+    pub fn body(&self, trace_id: Option<&str>, instance: Option<&str>) -> ProblemBody {
+        ProblemBody {
             kind: format!("{TYPE_BASE}{}", self.code),
-            title: self.title(),
+            title: self.title().to_owned(),
             status: self.status().as_u16(),
-            detail: &self.detail,
-            instance,
+            detail: Some(self.detail.to_string()),
+            instance: instance.map(str::to_owned),
             code: self.code.to_string(),
-            cure: instance.and_then(|_| explain(self.code)).map(|entry| entry.cure),
-            trace_id,
-            retry_after_ms: parts.and_then(|parts| parts.retry_after).map(millis),
-            errors: parts
-                .map_or_else(Vec::new, |parts| parts.errors.iter().map(FieldProblem::from).collect()),
-            outcome: parts.and_then(|parts| parts.outcome),
-            message_id: parts.and_then(|parts| parts.message_id.as_deref()),
-            message_ids: parts.and_then(|parts| parts.message_ids.as_deref()),
-            message_status: parts.and_then(|parts| parts.message_status),
-            results: parts.and_then(|parts| parts.results.as_deref()),
-            violated_policies: parts.map_or(&[], |parts| &parts.violated_policies),
-            saga_open: parts.and_then(|parts| parts.saga_open),
-            saga_id: parts.and_then(|parts| Some(parts.saga?.0)),
-            saga_status: parts.and_then(|parts| Some(parts.saga?.1.into_str())),
-            saga_compensating: parts.is_some_and(|parts| parts.saga_compensating),
-            saga_equal: parts.is_some_and(|parts| parts.saga_equal),
-            compensated_by: parts.and_then(|parts| parts.compensated_by.as_ref()).map(ServiceName::as_str),
-            bound: parts.and_then(|parts| parts.bound),
-            transaction_id: parts.and_then(|parts| parts.transaction),
-            transaction_status: parts.and_then(|parts| parts.transaction_status),
+            cure: instance.and_then(|_| explain(self.code)).map(|entry| entry.cure.to_owned()),
+            trace_id: trace_id.map(str::to_owned),
             prepared: (self.code == code::ROLLED_BACK).then_some(false),
-            votes: parts.map_or(&[], |parts| &parts.votes),
+            ..self.extensions.as_deref().map(ProblemExtensions::body).unwrap_or_default()
         }
     }
 

@@ -3,12 +3,11 @@
 
 use std::collections::VecDeque;
 
+use hub_core::backlog::Backlog;
 use hub_core::id::ServiceName;
-use hub_core::port::Backlog;
 use hub_core::time::Timestamp;
+use hub_types::overview::MinuteView;
 use parking_lot::Mutex;
-use serde::Serialize;
-use utoipa::ToSchema;
 
 /// Samples for an hour, each a minute after the one before.
 const MAX_SAMPLES: usize = 61;
@@ -31,18 +30,6 @@ impl Totals {
             delivered: sum(|backlog| backlog.delivered_total),
         }
     }
-}
-
-/// One minute's traffic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
-pub struct MinuteView {
-    /// When the minute ended.
-    #[schema(value_type = String, format = DateTime)]
-    pub at: Timestamp,
-    /// Messages accepted in it.
-    pub accepted: u64,
-    /// Messages delivered in it.
-    pub delivered: u64,
 }
 
 /// The newest samples of the counters.

@@ -11,11 +11,12 @@ mod webhooks;
 use std::fs;
 use std::path::Path;
 
+use hub_types::problem;
 use utoipa::OpenApi;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 
 use crate::router::VERSION_PLACEHOLDER;
-use crate::{enums, health, problem, v1, webhook};
+use crate::{enums, health, v1, webhook};
 
 /// Set this variable to write the file anew after you have changed a call.
 const UPDATE: &str = "UPDATE_OPENAPI";
@@ -31,7 +32,7 @@ const UPDATE: &str = "UPDATE_OPENAPI";
         license(name = "Apache-2.0", identifier = "Apache-2.0"),
     ),
     components(schemas(
-        problem::Body,
+        problem::Problem,
         problem::FieldProblem,
         webhook::DeliveredMessage,
         webhook::SagaEnd,

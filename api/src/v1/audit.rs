@@ -9,10 +9,7 @@ use axum::response::{IntoResponse, Response};
 use hub_core::access::{Actor, Scope};
 use hub_core::audit::{Filter, Record};
 use hub_core::port::Consistency;
-use hub_core::time::Timestamp;
-use serde::Serialize;
-use serde_with::skip_serializing_none;
-use utoipa::ToSchema;
+use hub_types::audit::{AuditPage, AuditView};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 use uuid::Uuid;
@@ -30,50 +27,18 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new().routes(routes!(list))
 }
 
-/// One action by an operator.
-#[skip_serializing_none]
-#[derive(Debug, Serialize, ToSchema)]
-pub struct AuditView {
-    /// Its id.
-    #[schema(value_type = String, format = "uuid")]
-    pub id: Uuid,
-    /// When it happened.
-    pub at: Timestamp,
-    /// Who: the subject of the token. For a named issuer: `ISSUER#SUB`, and the person's address or name.
-    pub actor: Arc<str>,
-    /// The part of `actor` that never changes: the subject, or `ISSUER#SUB`.
-    #[schema(required = false)]
-    pub actor_id: String,
-    /// The address or name in `actor`, if it has one.
-    pub actor_name: Option<String>,
-    /// The action.
-    #[schema(example = "breaker.force_open")]
-    pub action: Arc<str>,
-    /// The affected service, message or node.
-    #[schema(example = "inventory")]
-    pub target: Arc<str>,
-    /// Why, in the operator's words. For `access.rule`, `erasure.end`, `job.start` and `job.end`: the rule,
-    /// the filter or the counts.
-    pub reason: Option<Arc<str>>,
-}
-
-impl From<Record> for AuditView {
-    fn from(record: Record) -> Self {
-        let Record { id, at, actor, action, target, reason } = record;
-        let parts = Actor::parse(&actor);
-        let (actor_id, actor_name) = (parts.id.to_owned(), parts.name.map(str::to_owned));
-        Self { id, at, actor, actor_id, actor_name, action, target, reason }
+fn audit_view(record: &Record) -> AuditView {
+    let actor = Actor::parse(&record.actor);
+    AuditView {
+        id: record.id,
+        at: record.at,
+        actor: record.actor.to_string(),
+        actor_id: actor.id.to_owned(),
+        actor_name: actor.name.map(str::to_owned),
+        action: record.action.to_string(),
+        target: record.target.to_string(),
+        reason: record.reason.as_deref().map(str::to_owned),
     }
-}
-
-/// Operator actions, newest first.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct AuditPage {
-    /// The actions.
-    pub items: Vec<AuditView>,
-    /// Where the next page starts; null at the end.
-    #[schema(required = true)]
-    pub next_cursor: Option<String>,
 }
 
 /// List operator actions
@@ -114,7 +79,7 @@ async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -
     params.finish()?;
     let page = hub.audit.page(&filter, cursor, limit);
     let page = hub.store_call(hub.deadline(), page).await.map_err(read_problem)?;
-    let items = page.items.into_iter().map(AuditView::from).collect();
+    let items = page.items.iter().map(audit_view).collect();
     let view = AuditPage { items, next_cursor: page.next.map(|id| id.to_string()) };
     let mut response = Json(view).into_response();
     response

@@ -14,10 +14,7 @@ use hub_core::access::{Actor, Revocation, RevocationKey, Scope};
 use hub_core::control::{AccessCommand, Command, Reply};
 use hub_core::error::{FieldError, code};
 use hub_core::time::Timestamp;
-use hub_types::access::RevocationInput;
-use serde::Serialize;
-use serde_with::skip_serializing_none;
-use utoipa::ToSchema;
+use hub_types::revocation::{RevocationInput, RevocationPage, RevocationView};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -70,50 +67,19 @@ fn claim_value(pointer: &str, text: &str) -> Result<Arc<str>, FieldError> {
     Ok(text.into())
 }
 
-/// A revocation.
-#[skip_serializing_none]
-#[derive(Debug, Serialize, ToSchema)]
-struct RevocationView<'a> {
-    /// The `jti` of the revoked token.
-    token_id: Option<&'a str>,
-    /// The subject whose earlier tokens are revoked.
-    subject: Option<&'a str>,
-    /// When.
-    revoked_at: Timestamp,
-    /// By whom.
-    by: &'a str,
-    /// Why.
-    reason: Option<&'a str>,
-    /// Only when it is made: why it may revoke nothing.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
-}
-
-impl<'a> From<&'a Revocation> for RevocationView<'a> {
-    fn from(revocation: &'a Revocation) -> Self {
-        let (token_id, subject) = match &revocation.key {
-            RevocationKey::Token { id } => (Some(&**id), None),
-            RevocationKey::Subject { name } => (None, Some(&**name)),
-        };
-        Self {
-            token_id,
-            subject,
-            revoked_at: revocation.at,
-            by: &revocation.by,
-            reason: revocation.reason.as_deref(),
-            warnings: Vec::new(),
-        }
+fn revocation_view(revocation: &Revocation) -> RevocationView {
+    let (token_id, subject) = match &revocation.key {
+        RevocationKey::Token { id } => (Some(id.to_string()), None),
+        RevocationKey::Subject { name } => (None, Some(name.to_string())),
+    };
+    RevocationView {
+        token_id,
+        subject,
+        revoked_at: revocation.at,
+        by: revocation.by.to_string(),
+        reason: revocation.reason.as_deref().map(str::to_owned),
+        warnings: Vec::new(),
     }
-}
-
-/// A page of revocations, those of subjects first.
-#[derive(Debug, Serialize, ToSchema)]
-struct RevocationPage<'a> {
-    /// The revocations.
-    items: Vec<RevocationView<'a>>,
-    /// Where the next page starts; null at the end.
-    #[schema(required = true)]
-    next_cursor: Option<String>,
 }
 
 /// Revoke tokens
@@ -166,7 +132,7 @@ async fn revoke(
     let work = change.propose(&hub, command, hub.deadline());
     let changed = change.audited(&hub, "token.revoke", &revocation.key, work).await?;
 
-    let mut view = RevocationView::from(&revocation);
+    let mut view = revocation_view(&revocation);
     if let RevocationKey::Subject { name } = &revocation.key {
         view.warnings.extend(warning::about_subject(&hub, name).await);
 
@@ -200,7 +166,7 @@ async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -
 
     let control = read(&hub, consistency).await?;
     let all = control.state.revocations.0.range(pager.range());
-    let (items, next_cursor) = pager.take(all.map(|(key, one)| (key, RevocationView::from(&**one))));
+    let (items, next_cursor) = pager.take(all.map(|(key, one)| (key, revocation_view(one))));
     Ok(control.respond(&hub, Json(RevocationPage { items, next_cursor })))
 }
 

@@ -11,11 +11,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::{Grant, Principal};
 use hub_core::error::code;
-use hub_core::id::ServiceName;
-use serde::Serialize;
-use serde_json::Value;
-use serde_with::skip_serializing_none;
-use utoipa::ToSchema;
+use hub_types::session::{GrantView, SessionView};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -31,71 +27,9 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new().routes(routes!(who)).routes(routes!(sign_in)).routes(routes!(sign_out))
 }
 
-/// Who calls, and what they may do.
-#[skip_serializing_none]
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct SessionView {
-    /// The subject that owns the caller's idempotency keys, transactions and sagas.
-    subject: String,
-    /// For a token of a named issuer: that name, `#` and the `sub`. A revocation takes it as a subject.
-    identity: Option<String>,
-    /// The person's address or name, if that token has one.
-    name: Option<String>,
-    /// The groups in that token. The session of a person with many groups has only those with a grant.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    groups: Vec<String>,
-    /// The grants that its rights come from.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    grants: Vec<GrantView>,
-    /// Patterns of the services and topics that the caller manages.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    manages: Vec<String>,
-    /// The service that the caller speaks for; absent if the subject names none.
-    #[schema(value_type = Option<String>)]
-    service: Option<ServiceName>,
-    /// The token's `jti`, by which it can be revoked.
-    token_id: Option<String>,
-    /// The token's scopes.
-    scopes: Vec<&'static str>,
-    /// Whether calls need a token. If they do not, everybody may do everything.
-    needs_token: bool,
-    /// Why no grant applies to a token of a named issuer.
-    no_grant_reason: Option<String>,
-    /// All claims of a token from an identity provider. A session has none.
-    #[schema(value_type = Option<Object>)]
-    claims: Option<Value>,
-}
-
-/// An entry of the setting `auth.grants`.
-#[skip_serializing_none]
-#[derive(Debug, Serialize, ToSchema)]
-struct GrantView {
-    /// The name of the issuer.
-    issuer: String,
-    /// The `sub` that it is for.
-    subject: Option<String>,
-    /// The group that it is for.
-    group: Option<String>,
-    /// The service that it lets the caller speak for.
-    #[schema(value_type = Option<String>)]
-    service: Option<ServiceName>,
-    /// The scopes that it gives.
-    scopes: Vec<&'static str>,
-    /// What it lets the caller manage.
-    manages: Vec<String>,
-}
-
-impl From<Grant> for GrantView {
-    fn from(Grant { issuer, subject, group, service, scopes, manages }: Grant) -> Self {
-        Self {
-            issuer,
-            subject,
-            group,
-            service,
-            scopes: scopes.iter().map(|scope| scope.into_str()).collect(),
-            manages,
-        }
-    }
+fn grant_view(Grant { issuer, subject, group, service, scopes, manages }: Grant) -> GrantView {
+    let scopes = scopes.iter().map(|scope| scope.into_str().to_owned()).collect();
+    GrantView { issuer, subject, group, service, scopes, manages }
 }
 
 /// Show who calls
@@ -125,12 +59,12 @@ async fn who(
         identity: identity.map(|identity| identity.qualified_subject()),
         name: identity.and_then(|identity| identity.name.clone()),
         groups: identity.iter().flat_map(|identity| identity.groups.iter().cloned()).collect(),
-        grants: caller.grants.iter().cloned().map(GrantView::from).collect(),
+        grants: caller.grants.iter().cloned().map(grant_view).collect(),
         manages: caller.manages.iter().cloned().collect(),
         subject: caller.subject.clone(),
         service: caller.service.clone(),
         token_id: caller.token.as_ref().and_then(|token| token.id.clone()),
-        scopes: caller.scopes.iter().map(|scope| scope.into_str()).collect(),
+        scopes: caller.scopes.iter().map(|scope| scope.into_str().to_owned()).collect(),
         needs_token: matches!(hub.access, Access::Tokens(_)),
         no_grant_reason: caller.no_grant_reason.clone(),
         claims,

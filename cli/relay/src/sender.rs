@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use message_hub_client::batch::{
-    BATCH_PATH, BatchResponse, atomic_results, may_accept_smaller, parse_results,
-};
+use hub_types::message::{BatchInput, BatchView};
+use message_hub_client::batch::{BATCH_PATH, atomic_results, into_outcomes, may_accept_smaller};
 use message_hub_client::{Call, Client, Error, Problem, source};
+use serde_json::json;
 use tokio::time::sleep;
 use url::Url;
 
@@ -72,7 +72,8 @@ impl Sender {
     async fn probe(&self) -> Result<(), Error> {
         let client =
             self.client.only(self.node.clone()).within(self.client.timeout() / PROBE_TIMEOUT_DIVISOR);
-        client.send(Call::post(BATCH_PATH).json(r#"{"messages":[],"contexts":[]}"#)).await.map(drop)
+        let empty = BatchInput { messages: Vec::new(), contexts: Some(Vec::new()) };
+        client.send(Call::post(BATCH_PATH).json(json!(empty).to_string())).await.map(drop)
     }
 
     async fn send_batches(&self, batches: &mut [Batch]) -> Result<(), RoundError> {
@@ -117,11 +118,11 @@ impl Sender {
             match self.client.send(Call::post(BATCH_PATH).json(batch.body(&part))).await {
                 Ok(response) => batch.record(
                     &part,
-                    parse_results(response.json::<BatchResponse>()?.results, part.len())
+                    into_outcomes(response.json::<BatchView>()?.results, part.len())
                         .ok_or(RoundError::Mismatch)?,
                 ),
                 Err(Error::Refused(problem)) if let Some(results) = atomic_results(&problem, part.len()) => {
-                    batch.record(&part, parse_results(results, part.len()).ok_or(RoundError::Mismatch)?);
+                    batch.record(&part, into_outcomes(results, part.len()).ok_or(RoundError::Mismatch)?);
                 }
                 Err(Error::Refused(problem)) if part.len() > 1 && may_accept_smaller(&problem) => {
                     batch.split(part)

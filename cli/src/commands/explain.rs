@@ -26,7 +26,7 @@ pub(crate) fn run(args: Args) -> Result<(), Failure> {
         let texts: Vec<String> = found.into_iter().map(text).collect();
         return output::print(texts.join("\n\n").as_bytes());
     }
-    output.rows(&[], &[], &found.into_iter().map(document).collect())
+    output.result(&found.into_iter().map(document).collect())
 }
 
 fn list(output: Output) -> Result<(), Failure> {

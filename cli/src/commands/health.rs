@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use hub_types::cluster::CheckView;
+use hub_types::health::HealthReport;
 use message_hub_client::{Call, Client};
-use serde::Deserialize;
 use serde_json::json;
 
 use crate::args::ClientArgs;
@@ -55,22 +56,10 @@ async fn fetch_status(client: &Client, output: Output, path: &str) -> Result<Nod
     Ok(NodeStatus { status, text })
 }
 
-/// One check of `/health`.
-#[derive(Deserialize)]
-pub(crate) struct Check {
-    pub(crate) status: String,
-    pub(crate) detail: String,
-}
-
 /// The checks of a node by their names; `None` if it does not answer.
-pub(crate) async fn fetch_checks(client: &Client) -> Option<BTreeMap<String, Check>> {
-    #[derive(Deserialize)]
-    struct Health {
-        checks: BTreeMap<String, Check>,
-    }
-
-    let Health { checks } = client.send(Call::get("/health")).await.ok()?.json().ok()?;
-    Some(checks)
+pub(crate) async fn fetch_checks(client: &Client) -> Option<BTreeMap<String, CheckView>> {
+    let health: HealthReport = client.send(Call::get("/health")).await.ok()?.json().ok()?;
+    Some(health.checks)
 }
 
 /// Why a node is degraded; `None` if it no longer is, or does not answer again.
@@ -81,9 +70,9 @@ async fn degraded_reason(client: &Client) -> Option<String> {
     (!reasons.is_empty()).then(|| one_line(&reasons.join("; ")))
 }
 
-/// Why a node takes no traffic, on one line for a table. Each line of a problem is a part of its own.
+/// Why a node takes no traffic, on one line for a table.
 fn failure_line(failure: &Failure) -> String {
-    one_line(&failure.to_string().replace("\n  ", "; "))
+    one_line(&failure.to_string())
 }
 
 /// Asks all nodes. Ends with the exit code of the first that takes no traffic.

@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_core::registry::DeliveryMode;
 use hub_node::broker::{coded_error, options};
 use hub_node::config::{ServeFlags, file_name};
 use hub_node::error::CodedError;
 use hub_storage::rabbitmq::QueueKind;
 use hub_storage::rabbitmq::admin::{Admin, ServiceQueues};
+use hub_types::enums::ServiceMode;
+use hub_types::service::ServiceView;
 use message_hub_client::Client;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::config;
@@ -129,25 +129,14 @@ async fn purge(
     Err(Failure::Reported(Exit::Refused))
 }
 
-#[derive(Deserialize)]
-struct ServiceEntry {
-    name: ServiceName,
-    delivery: DeliveryEntry,
-}
-
-#[derive(Deserialize)]
-struct DeliveryEntry {
-    mode: DeliveryMode,
-}
-
 /// The services that were named, or all that have queues.
 async fn selected_services(client: &Client, named: Vec<ServiceName>) -> Result<Vec<ServiceName>, Failure> {
     if !named.is_empty() {
         return Ok(named);
     }
-    let services: Vec<ServiceEntry> = read_all(client, "/api/v1/services?limit=500").await?;
-    let pushed = services.into_iter().filter(|service| service.delivery.mode == DeliveryMode::Push);
-    Ok(pushed.map(|service| service.name).collect())
+    let services: Vec<ServiceView> = read_all(client, "/api/v1/services?limit=500").await?;
+    let pushed = services.into_iter().filter(|service| service.delivery.mode == ServiceMode::Push.into_str());
+    pushed.map(|service| service.name.parse().map_err(Failure::failed)).collect()
 }
 
 fn show(printer: Output, queues: &[ServiceQueues]) -> Result<(), Failure> {

@@ -2,26 +2,31 @@
 
 use clap::Subcommand;
 use hub_core::time::Timestamp;
-use message_hub_client::{Call, RevocationInput, push_query};
+use hub_types::revocation::{RevocationInput, RevocationView};
+use message_hub_client::{Call, push_query};
 use serde_json::json;
 
-use super::messages::PageArgs;
 use super::token;
 use crate::args::ClientArgs;
-use crate::output::Column;
+use crate::output::{ColumnOf, optional};
+use crate::pages::PageArgs;
 use crate::time_args;
 use crate::{Failure, arg_parsers, output};
 
 const BASE: &str = "/api/v1/revocations";
 
-const COLUMNS: &[Column] = &[
-    ("SUBJECT", "/subject"),
-    ("TOKEN", "/token_id"),
-    ("REVOKED", "/revoked_at"),
-    ("BY", "/by"),
-    ("REASON", "/reason"),
+const COLUMNS: &[ColumnOf<RevocationView>] = &[
+    ("SUBJECT", |revocation| optional(revocation.subject.as_ref())),
+    ("TOKEN", |revocation| optional(revocation.token_id.as_ref())),
+    ("REVOKED", |revocation| revocation.revoked_at.to_string()),
+    ("BY", |revocation| revocation.by.clone()),
+    ("REASON", |revocation| optional(revocation.reason.as_ref())),
 ];
-const FIELDS: &[Column] = &[("subject", "/subject"), ("token", "/token_id"), ("revoked", "/revoked_at")];
+const FIELDS: &[ColumnOf<RevocationView>] = &[
+    ("subject", |revocation| optional(revocation.subject.as_ref())),
+    ("token", |revocation| optional(revocation.token_id.as_ref())),
+    ("revoked", |revocation| revocation.revoked_at.to_string()),
+];
 
 /// Revoke tokens.
 #[derive(Debug, clap::Args)]
@@ -109,17 +114,17 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             }
             let input = tokens.input()?;
             let call = Call::post(path).json(json!(input).to_string()).reason(reason);
-            let body = client.send(call).await?.body;
-            output.item(&body, FIELDS)?;
+            let response = client.send(call).await?;
+            output.item_of(&response.body, FIELDS)?;
 
-            for warning in output::parse(&body)?["warnings"].as_array().into_iter().flatten() {
-                output::note(&format!("warning: {}", warning.as_str().unwrap_or_default()));
+            for warning in response.json::<RevocationView>()?.warnings {
+                output::note(&format!("warning: {warning}"));
             }
             Ok(())
         }
         Command::List(page) => {
             page.push(&mut path);
-            output.page(&client.send(Call::get(path)).await?.body, COLUMNS)
+            output.page_of(&client.send(Call::get(path)).await?.body, COLUMNS)
         }
         Command::Lift(RevocationArgs { tokens, reason }) => {
             let RevocationInput { token_id, subject } = tokens.input()?;

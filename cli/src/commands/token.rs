@@ -9,9 +9,10 @@ use hub_core::id::ServiceName;
 use hub_core::parse;
 use hub_devtools::token::Claims;
 use hub_node::config::{self, ServeFlags, file_name};
-use message_hub_client::{Call, Client};
+use message_hub_client::Client;
 use secrecy::{ExposeSecret, SecretString};
 
+use super::whoami;
 use crate::arg_parsers::{self, Scopes};
 use crate::args::OutputArgs;
 use crate::{Failure, Output, output, time_args};
@@ -110,8 +111,7 @@ pub(crate) async fn service(
         return Ok(token.and_then(subject));
     }
 
-    let session: serde_json::Value = client.send(Call::get("/api/v1/session")).await?.json()?;
-    Ok(session["service"].as_str().map(str::to_owned))
+    Ok(whoami::read_session(client).await?.service.map(|service| service.to_string()))
 }
 
 /// The cluster signs its own tokens with HS256, and no provider can.

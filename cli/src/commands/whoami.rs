@@ -1,31 +1,38 @@
 //! `whoami`: says who a token is, what it may do, and which grants have given that.
 
-use message_hub_client::Call;
+use hub_types::session::{GrantView, SessionView};
+use message_hub_client::{Call, Client, Error};
 use secrecy::ExposeSecret as _;
 use serde_json::Value;
 
 use crate::Failure;
 use crate::args::ClientArgs;
 use crate::commands::dev::discovery;
-use crate::output::{self, Column};
+use crate::output::{self, ColumnOf, joined, one_line, optional};
 
-const FIELDS: &[Column] = &[
-    ("subject", "/subject"),
-    ("identity", "/identity"),
-    ("name", "/name"),
-    ("groups", "/groups"),
-    ("service", "/service"),
-    ("scopes", "/scopes"),
-    ("manages", "/manages"),
-    ("token id", "/token_id"),
+const PATH: &str = "/api/v1/session";
+
+const FIELDS: &[ColumnOf<SessionView>] = &[
+    ("subject", |session| session.subject.clone()),
+    ("identity", |session| optional(session.identity.as_ref())),
+    ("name", |session| optional(session.name.as_ref())),
+    ("groups", |session| joined(&session.groups)),
+    ("service", |session| optional(session.service.as_ref())),
+    ("scopes", |session| joined(&session.scopes)),
+    ("manages", |session| joined(&session.manages)),
+    ("token id", |session| optional(session.token_id.as_ref())),
 ];
-const GRANTS: &[Column] = &[
-    ("GRANT OF", "/issuer"),
-    ("SUBJECT", "/subject"),
-    ("GROUP", "/group"),
-    ("SERVICE", "/service"),
-    ("SCOPES", "/scopes"),
-    ("MANAGES", "/manages"),
+const GRANTS: &[ColumnOf<GrantView>] = &[
+    ("GRANT OF", |grant| grant.issuer.clone()),
+    ("SUBJECT", |grant| optional(grant.subject.as_ref())),
+    ("GROUP", |grant| optional(grant.group.as_ref())),
+    ("SERVICE", |grant| optional(grant.service.as_ref())),
+    ("SCOPES", |grant| joined(&grant.scopes)),
+    ("MANAGES", |grant| joined(&grant.manages)),
+];
+const CLAIMS: &[ColumnOf<(String, Value)>] = &[
+    ("CLAIM", |(name, _)| one_line(name)),
+    ("VALUE", |(_, value)| one_line(&value.as_str().map_or_else(|| value.to_string(), str::to_owned))),
 ];
 
 #[derive(Debug, clap::Args)]
@@ -42,31 +49,30 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         return show_token(&args.client).await;
     }
 
-    let body = args.client.client()?.send(Call::get("/api/v1/session")).await?.body;
+    let response = args.client.client()?.send(Call::get(PATH)).await?;
     let output = args.client.output();
     if !output.is_table() {
-        return output.raw(&body);
+        return output.raw(&response.body);
     }
 
-    let session = output::parse(&body)?;
-    output::print_item(&session, FIELDS)?;
-    if session.get("grants").is_some() {
-        output::print_list(&session, "/grants", GRANTS)?;
-    }
-    if let Some(claims) = session["claims"].as_object() {
-        let text = |value: &Value| {
-            output::one_line(&value.as_str().map_or_else(|| value.to_string(), str::to_owned))
-        };
-        let rows = claims.iter().map(|(name, value)| vec![output::one_line(name), text(value)]);
-        output::nested_table(["CLAIM", "VALUE"], rows.collect())?;
+    let session: SessionView = response.json()?;
+    output::print_item_of(&session, FIELDS)?;
+    output::print_list_of(&session.grants, GRANTS)?;
+    if let Some(Value::Object(claims)) = session.claims {
+        output::print_list_of(&Vec::from_iter(claims), CLAIMS)?;
     }
 
-    if let Some(reason) = session["no_grant_reason"].as_str() {
+    if let Some(reason) = &session.no_grant_reason {
         output::note(reason);
-    } else if session["needs_token"] == false {
+    } else if !session.needs_token {
         output::note("this hub needs no token");
     }
     Ok(())
+}
+
+/// Who the client's token is, and what it may do.
+pub(crate) async fn read_session(client: &Client) -> Result<SessionView, Error> {
+    client.send(Call::get(PATH)).await?.json()
 }
 
 async fn show_token(client: &ClientArgs) -> Result<(), Failure> {

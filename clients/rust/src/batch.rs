@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use hub_types::error::code;
 use hub_types::id::MessageId;
-use serde::Deserialize;
-use serde_json::Value;
+use hub_types::message::{BatchItem, MessageContext};
+use serde::de::DeserializeOwned;
+use serde_json::json;
 
 use crate::Problem;
 
@@ -26,11 +27,11 @@ pub const DEFAULT_BACKOFF: Duration = Duration::from_secs(1);
 /// The hub's id of a message, or why it has not accepted it.
 pub type MessageOutcome = Result<MessageId, Box<Problem>>;
 
-/// The response to a batch.
-#[derive(Deserialize)]
-pub struct BatchResponse {
-    /// For each message its id, or its problem.
-    pub results: Vec<Value>,
+/// The body of a request, from the JSON text of each message and its context. The texts keep their bytes, so
+/// that the hub recognises a repeat.
+pub fn request_body<'a>(messages: impl IntoIterator<Item = (&'a str, &'a MessageContext)>) -> String {
+    let (texts, contexts): (Vec<_>, Vec<_>) = messages.into_iter().unzip();
+    format!(r#"{{"messages":[{}],"contexts":{}}}"#, texts.join(","), json!(contexts))
 }
 
 /// Whether the hub has accepted the message's key earlier, with other bytes.
@@ -59,20 +60,35 @@ pub fn is_batch_refusal(problem: &Problem) -> bool {
 }
 
 /// The problem of each of the `count` messages, if an atomic batch was refused because of some of them.
-pub fn atomic_results(problem: &Problem, count: usize) -> Option<Vec<Value>> {
-    let results: Vec<Value> = serde_json::from_str(problem.results.as_ref()?.get()).ok()?;
+pub fn atomic_results<T: DeserializeOwned>(problem: &Problem, count: usize) -> Option<Vec<T>> {
+    let results: Vec<T> = serde_json::from_str(problem.results.as_ref()?.get()).ok()?;
     (is_batch_refusal(problem) && results.len() == count).then_some(results)
 }
 
 /// The outcome of each of the `count` messages; `None` if the response does not match the request.
-pub fn parse_results(results: Vec<Value>, count: usize) -> Option<Vec<MessageOutcome>> {
-    if results.len() != count {
-        return None;
-    }
-
-    let parse = |result: Value| match result.get("id") {
-        Some(id) => MessageId::deserialize(id).ok().map(Ok),
-        None => serde_json::from_value(result).ok().map(Err),
+pub fn into_outcomes(results: Vec<BatchItem>, count: usize) -> Option<Vec<MessageOutcome>> {
+    let outcome = |result| match result {
+        BatchItem::Accepted(accepted) => Ok(accepted.id),
+        BatchItem::Refused(problem) => Err(problem),
     };
-    results.into_iter().map(parse).collect()
+    (results.len() == count).then(|| results.into_iter().map(outcome).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use hub_types::message::{BatchInput, MessageInput};
+
+    use super::*;
+
+    #[test]
+    fn a_body_from_texts_equals_that_from_the_input_type() {
+        let message = MessageInput { content: Some("1.50".into()), ..MessageInput::default() };
+        let context = MessageContext { idempotency_key: Some("7".to_owned()), ..MessageContext::default() };
+        let text = serde_json::to_string(&message).unwrap();
+
+        let body = request_body([(text.as_str(), &context); 2]);
+
+        let input = BatchInput { messages: vec![message; 2], contexts: Some(vec![context; 2]) };
+        assert_eq!(body, serde_json::to_string(&input).unwrap());
+    }
 }

@@ -26,7 +26,8 @@ pub use hub_types::cluster::{
     StoreView, TransferInput, UpgradeView,
 };
 pub use hub_types::consumer::{
-    AckBatchInput, AckInput, ExtendInput, LeaseView, NackInput, ReceiveInput, ReceivedBatch, ReceivedMessage,
+    AckBatchInput, AckBatchItem, AckBatchView, AckInput, ExtendInput, LeaseView, NackInput, ReceiveInput,
+    ReceivedBatch, ReceivedMessage,
 };
 pub use hub_types::enums::{
     BodyFormat, DeliveryMode, Group, HealthCheckKind, JobAction, KeyForm, KeyOrdering, OutOfOrder,
@@ -35,8 +36,9 @@ pub use hub_types::enums::{
 pub use hub_types::id::MessageId;
 pub use hub_types::job::{JobFilter, JobInput};
 pub use hub_types::message::{
-    AcceptedView, AttemptView, CheckInput, CopyView, MessageInput, MessageOutcomeView, MessagePage,
-    MessageStatus, MessageView, ReplyView, ResendError, ResendKind, WaitingFor,
+    AcceptedView, AttemptView, BatchInput, BatchItem, BatchView, CheckInput, CopyView, MessageInput,
+    MessageOutcomeView, MessagePage, MessageStatus, MessageView, ReplyView, ResendError, ResendKind,
+    WaitingFor,
 };
 pub use hub_types::problem::{BranchVote, FieldProblem, Problem, strip_errors_hint};
 pub use hub_types::relay::{RelayReportInput, RelayReportView};

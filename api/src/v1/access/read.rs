@@ -9,9 +9,7 @@ use hub_core::access::{AccessRule, RuleValues, Scope};
 use hub_core::control;
 use hub_core::id::ServiceName;
 use hub_core::ownership::Owned;
-use hub_types::access::AccessRuleItem;
-use serde::Serialize;
-use utoipa::ToSchema;
+use hub_types::access::{AccessRuleItem, AccessRulePage};
 
 use super::no_rule;
 use crate::extract::{Caller, Params, service_name};
@@ -23,16 +21,6 @@ use crate::v1::owners;
 use crate::v1::page::Pager;
 
 const READERS: [Scope; 2] = [Scope::ServicesRead, Scope::ClusterAdmin];
-
-/// A page of access rules, sorted by name.
-#[derive(Debug, Serialize, ToSchema)]
-struct AccessRulePage {
-    /// The rules.
-    items: Vec<AccessRuleItem>,
-    /// Where the next page starts; null at the end.
-    #[schema(required = true)]
-    next_cursor: Option<String>,
-}
 
 /// List access rules
 ///

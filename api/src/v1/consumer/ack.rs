@@ -6,24 +6,21 @@ use std::sync::Arc;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::response::{IntoResponse, Response};
 use hub_core::delivery::Ack;
 use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
 use hub_core::message::{Attempt, MAX_REPLY_BYTES, Summary};
 use hub_core::port::{AckOutcome, Consistency};
 use hub_core::saga::{NO_ROOM_FOR_REPLY_ERROR, Saga};
-use hub_types::consumer::{AckBatchInput, AckInput, LeaseView};
+use hub_types::consumer::{AckBatchInput, AckBatchItem, AckBatchView, AckInput, LeaseView};
 use hub_types::message::MessageStatus;
-use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::audit::ConsumerAudit;
 use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
 use crate::extract::{Params, message_id, read_body, read_optional_body};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
-use crate::problem::{self, Problem};
+use crate::problem::Problem;
 use crate::v1::control::ChangeRequest;
 use crate::v1::message::{conflict, no_message};
 
@@ -95,23 +92,6 @@ pub(super) async fn ack(
     Ok(Json(LeaseView { warnings, ..view }))
 }
 
-/// The result for one message of a batch of acks: delivered, or its problem.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(untagged)]
-enum AckBatchItem<'a> {
-    /// The message is delivered.
-    Delivered(LeaseView),
-    /// The ack was refused.
-    Refused(Box<problem::Body<'a>>),
-}
-
-/// The result of a batch of acks.
-#[derive(Debug, Serialize, ToSchema)]
-struct AckBatchView<'a> {
-    /// One result for each id, in the order of the request.
-    results: Vec<AckBatchItem<'a>>,
-}
-
 /// Acknowledge several messages
 ///
 /// Each message is acknowledged or refused on its own, and the answer is 200 even if all fail.
@@ -128,7 +108,7 @@ pub(super) async fn ack_batch(
     change: ChangeRequest,
     params: Params,
     body: Body,
-) -> Result<Response, Problem> {
+) -> Result<Json<AckBatchView>, Problem> {
     admit_call(&change.caller, params)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
     let AckBatchInput { ids, attempts } = json::read_valid(&body.bytes, read_ack_batch)?;
@@ -136,11 +116,11 @@ pub(super) async fn ack_batch(
     let acks = ids.into_iter().map(|message| Ack { attempt: attempts.next(), ..Ack::new(message) }).collect();
 
     let outcomes = ack_all(&hub, &change, acks).await?;
-    let results = outcomes.iter().map(|outcome| match outcome {
-        Ok(view) => AckBatchItem::Delivered(view.clone()),
+    let results = outcomes.into_iter().map(|outcome| match outcome {
+        Ok(view) => AckBatchItem::Delivered(view),
         Err(problem) => AckBatchItem::Refused(Box::new(problem.body(None, None))),
     });
-    Ok(Json(AckBatchView { results: results.collect() }).into_response())
+    Ok(Json(AckBatchView { results: results.collect() }))
 }
 
 /// Acknowledges the caller's messages in one write. Returns a result for each ack, in order.

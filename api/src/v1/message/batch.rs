@@ -13,17 +13,16 @@ use hub_core::access::Scope;
 use hub_core::error::{FieldError, code};
 use hub_core::message::{Draft, NewMessage};
 use hub_core::port::{AcceptMode, StoreError};
-use hub_types::message::{AcceptedView, BatchInput};
+use hub_types::message::{BatchInput, BatchItem, BatchView};
 use serde::Serialize;
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
 
 use super::batch_body::{split_json, split_lines};
 use crate::extract::{Caller, MediaType, Params, idempotency_key, read_body};
 use crate::hub::Hub;
 use crate::json;
 use crate::load::ShedClass;
-use crate::problem::{self, ItemProblems, Problem};
+use crate::problem::{ItemProblems, Problem};
 use crate::trace::Trace;
 use crate::v1::admission::{
     AcceptOutcome, Admission, CommitScope, DryRun, RateLimitDecision, accept, attach_accepted,
@@ -347,23 +346,6 @@ fn with_results(problem: Problem, results: &[impl Serialize]) -> Problem {
     }
 }
 
-/// The result for one message of a batch: accepted, or its problem.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(untagged)]
-pub enum BatchItem<'a> {
-    /// The message was accepted.
-    Accepted(AcceptedView),
-    /// The message was refused.
-    Refused(Box<problem::Body<'a>>),
-}
-
-/// The result of a batch.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct BatchView<'a> {
-    /// One result for each message, in the order of the request.
-    pub results: Vec<BatchItem<'a>>,
-}
-
 fn is_repeat(outcome: &AcceptOutcome) -> bool {
     outcome.as_ref().is_ok_and(|accepted| accepted.replayed)
 }
@@ -390,7 +372,7 @@ fn batch_response(outcomes: Vec<AcceptOutcome>) -> Response {
     response
 }
 
-fn batch_item(outcome: &AcceptOutcome) -> BatchItem<'_> {
+fn batch_item(outcome: &AcceptOutcome) -> BatchItem {
     match outcome {
         Ok(accepted) => BatchItem::Accepted(accepted.clone()),
         Err(problem) => BatchItem::Refused(Box::new(problem.body(None, None))),

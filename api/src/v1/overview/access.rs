@@ -3,10 +3,9 @@
 use hub_core::access::Denial;
 use hub_core::control::State;
 use hub_types::command;
+use hub_types::overview::{Finding, Severity};
 
-use super::findings::Finding;
 use crate::v1::ownership::Reach;
-use crate::v1::severity::Severity;
 
 pub(super) fn findings(state: &State, reach: Reach<'_>) -> Vec<Finding> {
     let mut explanations = Vec::new();

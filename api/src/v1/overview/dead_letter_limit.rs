@@ -3,9 +3,7 @@
 use hub_core::id::ServiceName;
 use hub_core::message::DeadLetterLoad;
 use hub_types::command;
-
-use super::findings::Finding;
-use crate::v1::severity::Severity;
+use hub_types::overview::{Finding, Severity};
 
 /// The share of the limit from which it warns.
 const WARNING_RATIO: f64 = 0.5;

@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hub_core::backlog::Backlog;
 use hub_core::id::ServiceName;
 use hub_core::message::{Filter, Record, Status};
-use hub_core::port::{Backlog, StoreError};
+use hub_core::port::StoreError;
+use hub_types::overview::{Finding, Severity};
 
 use super::MAX_RETRYING_SERVICES;
-use super::findings::{Finding, retries_finding};
+use super::findings::{blocks_delivery, retries_finding};
 use crate::extract::Caller;
 use crate::hub::Hub;
-use crate::v1::severity::Severity;
 use crate::v1::target_reason::append_target_reason;
 
 /// How many of a service's newest retries are searched for one that is not a snooze.
@@ -24,7 +25,7 @@ pub(super) async fn retry_findings(
     found: &[Finding],
 ) -> Vec<Finding> {
     let explained: BTreeSet<_> =
-        found.iter().filter(|finding| finding.blocks_delivery()).map(|finding| &finding.service).collect();
+        found.iter().filter(|finding| blocks_delivery(finding)).map(|finding| &finding.service).collect();
     let waiting = backlogs.iter().filter(|(name, backlog)| {
         backlog.depth > backlog.in_flight && !explained.contains(&Some((*name).clone()))
     });
@@ -53,11 +54,12 @@ pub(super) async fn add_causes(
     caller: &Caller,
     findings: &mut [Finding],
 ) -> Result<(), StoreError> {
-    let failing = findings.iter_mut().filter_map(|finding| match (&*finding.kind, finding.severity) {
-        ("dead_letters", _) => Some((finding, Status::DeadLetter)),
-        ("circuit_breaker", Severity::Critical) => Some((finding, Status::Retrying)),
-        _ => None,
-    });
+    let failing =
+        findings.iter_mut().filter_map(|finding| match (&*finding.kind, finding.known_severity()) {
+            ("dead_letters", _) => Some((finding, Status::DeadLetter)),
+            ("circuit_breaker", Some(Severity::Critical)) => Some((finding, Status::Retrying)),
+            _ => None,
+        });
 
     for (finding, status) in failing.take(MAX_RETRYING_SERVICES) {
         if let Some(name) = &finding.service

@@ -1,141 +1,72 @@
 //! Finds what is wrong in the state of the hub. Each cause is one finding, with its next step.
 
-use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hub_core::backlog::{Backlog, BacklogLimits};
 use hub_core::breaker::{Mode, Record};
 use hub_core::control::{DataLoss, State};
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{self, BlockedKeyCount};
-use hub_core::port::{Backlog, BacklogLimits, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
+use hub_core::port::{Check, ClusterStatus, NodeStatus, Readiness, Trouble};
 use hub_core::registry::{CheckKind, DeliveryMode, Health, Instance, Pause, PauseCause, Service};
 use hub_core::schedule::Run;
 use hub_core::stats::{Bottlenecks, Outboxes};
 use hub_core::time::Timestamp;
-use hub_core::transaction::{self, TransactionId};
+use hub_core::transaction;
 use hub_types::command;
 use hub_types::enums::OutboxStatus;
-use serde::Serialize;
-use serde_with::skip_serializing_none;
-use utoipa::ToSchema;
+use hub_types::message::WaitingFor;
+use hub_types::overview::{Finding, Severity};
+use hub_types::relay::OutboxView;
+use hub_types::stats::LimitedBy;
 
 use crate::current_stats::Polls;
 use crate::enums::ServiceStatus;
-use crate::v1::limited_by::LimitedBy;
-use crate::v1::message::{WaitingFor, forced_open, service_blocker};
+use crate::v1::limited_by::describe_limit;
+use crate::v1::message::{forced_open, service_blocker};
 use crate::v1::ownership::Reach;
 use crate::v1::service::service_status;
-use crate::v1::severity::Severity;
-use crate::v1::stats::OutboxView;
+use crate::v1::stats::outbox_view;
 
 /// If a message has waited for this long without another cause, its service is too slow, or has no consumer.
 pub(super) const SLOW_THRESHOLD: Duration = Duration::from_secs(60);
 
-/// Something that is wrong, or that an operator should know.
-#[skip_serializing_none]
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
-pub struct Finding {
-    /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`,
-    /// `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `sagas_held_up`,
-    /// `dead_letters`, `dead_letter_limit`, `blocked_keys`, `retry`, `backlog`, `backlog_full`,
-    /// `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `snoozed`, `undecided`,
-    /// `unknown_transactions`, `other_team` (only for a manager), or what messages wait for:
-    /// `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `tenant_paused` or
-    /// `tenant_limit`.
-    #[schema(example = "circuit_breaker")]
-    pub kind: Cow<'static, str>,
-    /// `critical`, `warning` or `notice`.
-    pub severity: Severity,
-    /// The service that it is about.
-    #[schema(value_type = Option<String>)]
-    pub service: Option<ServiceName>,
-    /// The node that it is about.
-    pub node: Option<u64>,
-    /// With `refused`: the error code of the refusals.
-    #[schema(example = "HUB-1103")]
-    pub code: Option<String>,
-    /// How many messages it concerns.
-    pub messages: u64,
-    /// With `data_loss`: the committed transactions that are known to have lost a message. With
-    /// `unknown_transactions`: at most 100 of these.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(value_type = Vec<String>)]
-    pub transactions: Vec<TransactionId>,
-    /// Since when, if that is known.
-    pub since: Option<Timestamp>,
-    /// When it ends by itself; absent if something has to happen first.
-    pub until: Option<Timestamp>,
-    /// What is wrong, in one sentence.
-    pub explanation: String,
-    /// A command that helps, or shows more.
-    #[schema(example = "message-hub breakers reset orders")]
-    pub action: Option<String>,
+fn waiting_finding(severity: Severity, found: WaitingFor) -> Finding {
+    Finding {
+        action: found.action,
+        until: found.until,
+        ..Finding::new(found.reason, severity, found.explanation, "")
+    }
 }
 
-impl Finding {
-    pub(super) fn new(
-        kind: impl Into<Cow<'static, str>>,
-        severity: Severity,
-        explanation: impl Into<String>,
-        action: &str,
-    ) -> Self {
-        Self {
-            kind: kind.into(),
-            severity,
-            service: None,
-            node: None,
-            code: None,
-            messages: 0,
-            transactions: Vec::new(),
-            since: None,
-            until: None,
-            explanation: explanation.into(),
-            action: Some(action.to_owned()),
+/// A manager sees the findings about its services, and those that stop every service.
+pub(super) fn is_within(finding: &Finding, reach: Reach<'_>) -> bool {
+    match &finding.service {
+        Some(service) => reach.includes(service),
+        None => {
+            reach.is_all() || matches!(&*finding.kind, "no_leader" | "cluster_resume" | "transactions_paused")
         }
     }
+}
 
-    fn of(severity: Severity, found: WaitingFor) -> Self {
-        Self {
-            action: found.action,
-            until: found.until,
-            ..Self::new(found.reason, severity, found.explanation, "")
-        }
-    }
+/// Whether the finding explains why the messages of its service are not delivered.
+pub(super) fn blocks_delivery(finding: &Finding) -> bool {
+    finding.service.is_some() && !matches!(&*finding.kind, "dead_letters" | "health_check")
+}
 
-    /// A manager sees the findings about its services, and those that stop every service.
-    pub(super) fn is_within(&self, reach: Reach<'_>) -> bool {
-        match &self.service {
-            Some(service) => reach.includes(service),
-            None => {
-                reach.is_all()
-                    || matches!(&*self.kind, "no_leader" | "cluster_resume" | "transactions_paused")
-            }
-        }
-    }
+/// Whether messages wait because their service was paused after an answer 410.
+pub(super) fn is_gone(finding: &Finding) -> bool {
+    finding.kind == "service_resume" && finding.known_severity() > Some(Severity::Notice)
+}
 
-    /// Whether it explains why the messages of its service are not delivered.
-    pub(super) fn blocks_delivery(&self) -> bool {
-        self.service.is_some() && !matches!(&*self.kind, "dead_letters" | "health_check")
-    }
-
-    fn service(self, name: &ServiceName, messages: u64, since: Option<Timestamp>) -> Self {
-        Self { service: Some(name.clone()), messages, since, ..self }
-    }
-
-    /// Whether messages wait because their service was paused after an answer 410.
-    pub(super) fn is_gone(&self) -> bool {
-        self.kind == "service_resume" && self.severity > Severity::Notice
-    }
-
-    /// Names a message that got the answer 410. Resuming the service does not help while this message waits.
-    pub(super) fn set_culprit(&mut self, id: MessageId) {
-        self.explanation.push_str(&format!(
-            "; message {id} got this answer, and would pause them again: cancel or correct it before you resume them"
-        ));
-        self.action = Some(command::messages_get(id));
-    }
+/// Names a message that got the answer 410. Resuming the service does not help while this message waits.
+pub(super) fn set_culprit(finding: &mut Finding, id: MessageId) {
+    finding.explanation.push_str(&format!(
+        "; message {id} got this answer, and would pause them again: cancel or correct it before you resume them"
+    ));
+    finding.action = Some(command::messages_get(id));
 }
 
 /// The state that is examined.
@@ -181,7 +112,7 @@ pub(super) fn find(inputs: &Inputs<'_>) -> Vec<Finding> {
 
 /// Puts the worst first.
 pub(super) fn sort(findings: &mut [Finding]) {
-    findings.sort_by_key(|finding| (Reverse(finding.severity), Reverse(finding.messages)));
+    findings.sort_by_key(|finding| (Reverse(finding.known_severity()), Reverse(finding.messages)));
 }
 
 fn cluster_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
@@ -313,7 +244,7 @@ fn check_finding(node: &NodeStatus, trouble: &Trouble) -> Option<Finding> {
 fn data_loss_finding(state: &State) -> Option<Finding> {
     let loss = state.database.loss.as_ref()?;
     let since = Some(loss.since).filter(|since| *since > Timestamp::EPOCH);
-    let transactions: Vec<_> = loss.commits.iter().copied().collect();
+    let transactions: Vec<_> = loss.commits.iter().map(|id| id.0).collect();
 
     let resume = command::cluster_resume();
     let span = match since {
@@ -400,7 +331,7 @@ fn service_finding(inputs: &Inputs<'_>, name: &ServiceName, backlog: &Backlog) -
             _ => Severity::Critical,
         };
         let since = pause.map(|pause| pause.since).or(backlog.oldest);
-        return Some(Finding::of(severity, found).service(name, backlog.depth, since));
+        return Some(waiting_finding(severity, found).service(name, backlog.depth, since));
     }
     let breaker = inputs.state.breakers.get(name);
     let idle_at = (backlog.depth == 0).then_some(inputs.now);
@@ -431,7 +362,7 @@ fn service_finding(inputs: &Inputs<'_>, name: &ServiceName, backlog: &Backlog) -
 fn backlog_finding(inputs: &Inputs<'_>, service: &Service, backlog: &Backlog, wait: Duration) -> Finding {
     let name = &service.name;
     if let Some(bottleneck) = inputs.bottlenecks.get(name) {
-        let LimitedBy { explanation, action, .. } = LimitedBy::new(*bottleneck, service);
+        let LimitedBy { explanation, action, .. } = describe_limit(*bottleneck, service);
         let finding = Finding::new("backlog", Severity::Warning, explanation, &action);
         return finding.service(name, backlog.depth, Some(inputs.now.minus(wait)));
     }
@@ -553,8 +484,9 @@ fn has_recovered(service: &Service, record: &Record) -> bool {
 
 pub(super) fn outbox_findings(outboxes: &Outboxes, now: Timestamp) -> impl Iterator<Item = Finding> {
     outboxes.iter().filter(|(_, outbox)| outbox.needs_operator()).map(move |(name, outbox)| {
-        let OutboxView { status, since, explanation, .. } = OutboxView::new(name, &outbox, now);
-        let severity = if status == OutboxStatus::Silent { Severity::Critical } else { Severity::Warning };
+        let OutboxView { since, explanation, .. } = outbox_view(name, &outbox, now);
+        let severity =
+            if outbox.status == OutboxStatus::Silent { Severity::Critical } else { Severity::Warning };
 
         // The next step is at the application, where no command of the hub reaches.
         Finding { action: None, ..Finding::new("outbox", severity, explanation, "") }.service(name, 0, since)
@@ -577,7 +509,8 @@ mod tests {
     use std::sync::Arc;
 
     use hub_core::breaker::Phase;
-    use hub_core::control::{Command, Formats, Gone, HealthChange};
+    use hub_core::control::{Command, Gone, HealthChange};
+    use hub_core::formats::Formats;
     use hub_core::id::NodeId;
     use hub_core::port::{GroupStatus, Role};
 
@@ -643,8 +576,8 @@ mod tests {
             let mut found = found(&state, &cluster(&[1]), false, depth);
             assert_eq!(found.len(), 1, "{found:?}");
             let finding = found.remove(0);
-            assert_eq!((&*finding.kind, finding.severity), ("service_resume", severity));
-            assert_eq!(finding.is_gone(), depth > 0);
+            assert_eq!((&*finding.kind, finding.known_severity()), ("service_resume", Some(severity)));
+            assert_eq!(is_gone(&finding), depth > 0);
         }
     }
 
@@ -707,7 +640,7 @@ mod tests {
             let found = found(state, &cluster(voters), is_fragile, 0);
             found.first().map(|finding| {
                 assert_eq!(finding.kind, "node_away");
-                finding.severity
+                finding.known_severity().unwrap()
             })
         };
         assert_eq!(severity(&state, &[1], false), None);
@@ -730,8 +663,8 @@ mod tests {
         });
         let found = found(&with_stock(CheckKind::None, Vec::new()), &cluster, true, 0);
         let found: Vec<_> =
-            found.iter().map(|finding| (&*finding.kind, finding.severity, finding.node)).collect();
-        assert_eq!(found, [("node_check", Severity::Critical, Some(3))]);
+            found.iter().map(|finding| (&*finding.kind, finding.known_severity(), finding.node)).collect();
+        assert_eq!(found, [("node_check", Some(Severity::Critical), Some(3))]);
     }
 
     #[test]
@@ -772,7 +705,7 @@ mod tests {
             let phase = Phase::Open { opened_at: at(1), retry_at: at(30), retry_after_until: None };
             let record = Record { phase, last_failure: Some(at(failed)), ..Record::default() };
             let found = breaker_finding(&state.services[&name], &record, idle.then(|| at(60)));
-            found.map(|finding| finding.severity)
+            found.map(|finding| finding.known_severity().unwrap())
         };
         assert_eq!(severity(10, true), None);
         assert_eq!(severity(25, true), Some(Severity::Notice), "it has failed since");

@@ -22,25 +22,24 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use hub_core::access::Scope;
+use hub_core::backlog::Backlog;
 use hub_core::delivery::status_error_message;
 use hub_core::id::ServiceName;
 use hub_core::message::{Filter, Status};
-use hub_core::port::{Backlog, Check, CheckStatus, ClusterStatus, Consistency, Readiness, StoreError};
-use serde::Serialize;
-use utoipa::ToSchema;
+use hub_core::port::{Check, CheckStatus, ClusterStatus, Consistency, Readiness, StoreError};
+use hub_types::overview::{Finding, MessageCounts, OverviewView};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use self::findings::{
-    Finding, Inputs, backlog_full_finding, blocked_keys_finding, find, is_fully_redundant, outbox_findings,
-    sort,
+    Inputs, backlog_full_finding, blocked_keys_finding, find, is_fully_redundant, is_gone, is_within,
+    outbox_findings, set_culprit, sort,
 };
 use super::backlogs::read_backlogs;
 use super::control::read;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::problem::Problem;
-use crate::traffic::MinuteView;
 
 /// Maximum number of findings shown.
 const MAX_FINDINGS: usize = 100;
@@ -55,48 +54,14 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new().routes(routes!(overview))
 }
 
-/// The whole hub at a glance.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct OverviewView {
-    /// What is wrong, the worst first; at most 100.
-    pub findings: Vec<Finding>,
-    /// How many findings there are.
-    pub findings_total: usize,
-    /// Registered services.
-    pub services: usize,
-    /// All messages together; absent while the message store does not answer.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub messages: Option<MessageCounts>,
-    /// Messages accepted and delivered in each minute of the last hour, oldest first. It begins when the
-    /// answering node started.
-    pub minutes: Vec<MinuteView>,
-}
-
-/// How many messages there are, from counters that may lag slightly.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct MessageCounts {
-    /// Open messages: waiting, retrying or being delivered.
-    pub open: u64,
-    /// Open messages that are being delivered.
-    pub in_flight: u64,
-    /// Dead letters.
-    pub dead_letters: u64,
-    /// Accepted since the store was created.
-    pub accepted_total: u64,
-    /// Delivered since the store was created.
-    pub delivered_total: u64,
-}
-
-impl MessageCounts {
-    fn of(backlogs: &BTreeMap<ServiceName, Backlog>) -> Self {
-        let sum = |part: fn(&Backlog) -> u64| backlogs.values().map(part).sum();
-        Self {
-            open: sum(|backlog| backlog.depth),
-            in_flight: sum(|backlog| backlog.in_flight),
-            dead_letters: sum(|backlog| backlog.dead_letters),
-            accepted_total: sum(|backlog| backlog.accepted_total),
-            delivered_total: sum(|backlog| backlog.delivered_total),
-        }
+fn message_counts(backlogs: &BTreeMap<ServiceName, Backlog>) -> MessageCounts {
+    let sum = |part: fn(&Backlog) -> u64| backlogs.values().map(part).sum();
+    MessageCounts {
+        open: sum(|backlog| backlog.depth),
+        in_flight: sum(|backlog| backlog.in_flight),
+        dead_letters: sum(|backlog| backlog.dead_letters),
+        accepted_total: sum(|backlog| backlog.accepted_total),
+        delivered_total: sum(|backlog| backlog.delivered_total),
     }
 }
 
@@ -122,7 +87,7 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     let (backlogs, waits) = stored.unwrap_or_default();
     let (backlogs, other_backlogs): (BTreeMap<_, _>, _) =
         backlogs.into_iter().partition(|(name, _)| reach.includes(name));
-    let messages = has_store.then(|| MessageCounts::of(&backlogs));
+    let messages = has_store.then(|| message_counts(&backlogs));
     let cluster = hub.cluster.status();
     let (current, is_fragile) = tokio::join!(hub.read_stats(), is_fragile(&hub, &cluster));
     let mut findings = find(&Inputs {
@@ -154,7 +119,7 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     }
 
     // The findings below know their reach themselves, because they are not about one managed service.
-    findings.retain(|finding| finding.is_within(reach));
+    findings.retain(|finding| is_within(finding, reach));
     findings.extend(access::findings(&control.state, reach));
     findings.extend(sagas::findings(&hub, &caller, reach, &control.state, has_store).await);
     findings.extend(other_teams::findings(&hub, &caller, &control.state, &other_backlogs, &waits).await);
@@ -185,7 +150,7 @@ async fn is_fragile(hub: &Hub, cluster: &ClusterStatus) -> bool {
 /// Names the messages that have paused their services with a response 410.
 async fn find_gone_culprits(hub: &Hub, findings: &mut [Finding]) {
     let gone = status_error_message(410);
-    for finding in findings.iter_mut().filter(|finding| finding.is_gone()).take(MAX_RETRYING_SERVICES) {
+    for finding in findings.iter_mut().filter(|finding| is_gone(finding)).take(MAX_RETRYING_SERVICES) {
         let target = finding.service.clone();
         let status = Some(Status::Retrying);
         let filter = Filter { target, status, ..Filter::default() };
@@ -194,7 +159,7 @@ async fn find_gone_culprits(hub: &Hub, findings: &mut [Finding]) {
                 let mut messages = page.items.iter();
                 let blamed = messages.find(|record| record.error_message.as_deref() == Some(gone.as_str()));
                 if let Some(record) = blamed {
-                    finding.set_culprit(record.message.id);
+                    set_culprit(finding, record.message.id);
                 }
             }
             Err(error) => {

@@ -4,20 +4,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hub_core::backlog::Backlog;
 use hub_core::control::State;
 use hub_core::id::ServiceName;
 use hub_core::message::{Filter, ListOrder, Record, Status};
-use hub_core::port::Backlog;
 use hub_types::command;
+use hub_types::overview::{Finding, Severity};
 
-use super::findings::{Finding, SLOW_THRESHOLD};
+use super::findings::SLOW_THRESHOLD;
 use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::message::explain_wait;
 use crate::v1::search::search_deadline;
-use crate::v1::severity::Severity;
 
 /// How many of the team's oldest messages in one state are examined at each service.
 const MAX_EXAMINED: u32 = 10;

@@ -6,9 +6,7 @@ use hub_core::error::{Code, code};
 use hub_core::stats::{REFUSAL_WINDOW, RefusalCount, RefusedSender};
 use hub_core::time::Timestamp;
 use hub_types::command;
-
-use super::findings::Finding;
-use crate::v1::severity::Severity;
+use hub_types::overview::{Finding, Severity};
 
 /// One finding for each sender and code, the most frequent first.
 pub(super) fn findings(mut counts: Vec<RefusalCount>, now: Timestamp) -> impl Iterator<Item = Finding> {

@@ -9,13 +9,12 @@ use hub_core::message::Status;
 use hub_core::port::Consistency;
 use hub_core::saga::Saga;
 use hub_types::command;
+use hub_types::overview::{Finding, Severity};
 
-use super::findings::Finding;
 use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::v1::ownership::Reach;
 use crate::v1::saga::{explain_interruption, explain_stuck, is_visible};
-use crate::v1::severity::Severity;
 use crate::v1::target_reason::append_target_reason;
 
 /// An ordinary attempt that an abort has met is over by then.

@@ -3,10 +3,9 @@
 use hub_core::control::State;
 use hub_core::limit::OwnerUsage;
 use hub_core::schedule::MAX_SCHEDULES;
+use hub_types::overview::{Finding, Severity};
 
-use super::findings::Finding;
 use crate::hub::Hub;
-use crate::v1::severity::Severity;
 
 pub(super) fn findings(hub: &Hub, state: &State) -> Vec<Finding> {
     let options = hub.options.get();

@@ -3,14 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use hub_core::backlog::Backlog;
 use hub_core::control::State;
 use hub_core::id::ServiceName;
 use hub_core::message::{Filter, ListOrder, Record, Status};
-use hub_core::port::{Backlog, StoreError};
+use hub_core::port::StoreError;
 use hub_core::time::Timestamp;
+use hub_types::overview::Finding;
 
 use super::MAX_RETRYING_SERVICES;
-use super::findings::{Finding, snoozed_finding};
+use super::findings::snoozed_finding;
 use crate::hub::Hub;
 
 /// Maximum number of messages of a service that are examined in each state.

@@ -2,22 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use hub_core::backlog::Backlog;
 use hub_core::control::State;
 use hub_core::fairness::PausedTenant;
 use hub_core::id::ServiceName;
 use hub_core::message::{Filter, Status};
-use hub_core::port::{Backlog, StoreError};
+use hub_core::port::StoreError;
 use hub_core::registry::Service;
 use hub_types::command;
+use hub_types::overview::{Finding, Severity};
 
 use super::MAX_RETRYING_SERVICES;
-use super::findings::Finding;
+use super::findings::blocks_delivery;
 use crate::current_stats::CurrentStats;
 use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::v1::held_back_tenants::{HeldBackTenants, paused_sentence};
 use crate::v1::service::readable_target;
-use crate::v1::severity::Severity;
 use crate::v1::target_reason::append_target_reason;
 
 /// How many tenants a finding names.
@@ -36,7 +37,7 @@ pub(super) async fn add_findings(
         let Some(service) = state.services.get(name).filter(|_| found.len() < MAX_RETRYING_SERVICES) else {
             continue;
         };
-        let blocker = findings.iter().find(|one| one.service.as_ref() == Some(name) && one.blocks_delivery());
+        let blocker = findings.iter().find(|one| one.service.as_ref() == Some(name) && blocks_delivery(one));
 
         // The name of a tenant belongs to the messages, which not every reader of the overview may see.
         let may_name = readable_target(hub, caller, name.as_str()).is_ok();

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use hub_core::message::HoldKind;
 use hub_types::command;
+use hub_types::overview::{Finding, Severity};
 
-use super::findings::Finding;
 use crate::hub::Hub;
-use crate::v1::severity::Severity;
 
 /// How many of the oldest held messages are examined.
 const MAX_MESSAGES: u32 = 1_000;

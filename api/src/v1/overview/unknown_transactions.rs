@@ -10,10 +10,9 @@ use hub_core::message::HoldKind;
 use hub_core::port::{HeldMessage, StoreError};
 use hub_core::transaction::{RETENTION, TransactionId};
 use hub_types::command;
+use hub_types::overview::{Finding, Severity};
 
-use super::findings::Finding;
 use crate::hub::Hub;
-use crate::v1::severity::Severity;
 
 /// Most held messages in one read.
 const PAGE_SIZE: u32 = 500;
@@ -52,7 +51,7 @@ pub(super) async fn finding(hub: &Hub, state: &State) -> Option<Finding> {
     Some(Finding {
         messages: count as u64,
         since: Some(oldest.created_at),
-        transactions: unknown.keys().copied().collect(),
+        transactions: unknown.keys().map(|id| id.0).collect(),
         ..Finding::new("unknown_transactions", Severity::Critical, explanation, &action)
     })
 }

@@ -4,11 +4,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use hub_core::id::ServiceName;
-use hub_core::stats::{Flow, FlowCounts};
+use hub_core::message::Flow;
+use hub_core::stats::FlowCounts;
 use hub_types::access::{AccessMode, Denial, DenialCount};
+use hub_types::overview::Severity;
+use hub_types::stats::FlowStats;
 
 use super::snapshot::Snapshot;
-use super::view::FlowStats;
 
 /// All flows, or those around `service`. First come those that fail, then those into a topic with a failing
 /// subscriber, then those with denials, then the busiest. A subscription is a flow even without traffic.
@@ -48,8 +50,8 @@ pub(super) fn ranked(snapshot: &Snapshot, service: Option<&ServiceName>) -> Vec<
         let severity = snapshot.severity(&flow.target, counts);
         FlowStats {
             failing: severity.is_some(),
-            severity,
-            denied: denied.get(&flow).copied(),
+            severity: severity.map(|severity| severity.to_string()),
+            denied: denied.get(&flow).map(|mode| mode.into_str().to_owned()),
             traffic: snapshot.traffic(&counts.total),
             sender: flow.sender,
             target: flow.target,
@@ -60,7 +62,7 @@ pub(super) fn ranked(snapshot: &Snapshot, service: Option<&ServiceName>) -> Vec<
         flows.iter().filter(|flow| flow.failing).map(|flow| flow.sender.clone()).filter(is_topic).collect();
     flows.sort_by_cached_key(|flow| {
         Reverse((
-            flow.severity,
+            flow.severity.as_deref().and_then(Severity::of),
             affected_topics.contains(&flow.target),
             flow.denied.is_some(),
             flow.traffic.accepted,

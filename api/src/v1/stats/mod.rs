@@ -3,7 +3,6 @@
 mod flows;
 mod outboxes;
 mod snapshot;
-mod view;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,13 +11,13 @@ use axum::Json;
 use axum::extract::State;
 use hub_core::access::Scope;
 use hub_core::stats::{Counts, Range};
+use hub_types::breaker::EffectiveState;
+use hub_types::stats::{ServiceStats, ServiceStatsPage, StatsView};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub(super) use self::outboxes::OutboxView;
+pub(super) use self::outboxes::outbox_view;
 use self::snapshot::Snapshot;
-use self::view::{ServiceStats, ServiceStatsPage, StatsView};
-use super::circuit_breaker::EffectiveState;
 use super::message::NAME;
 use super::service::ServiceFilter;
 use crate::extract::{Caller, Params, one_of};
@@ -40,7 +39,9 @@ const SORT_KEYS: [(&str, SortKey); 8] = [
     ("backlog", |service| service.backlog.unwrap_or(0) as f64),
     ("oldest_due_seconds", |service| service.oldest_due_seconds.map_or(-1.0, |seconds| seconds as f64)),
     ("dead_letters", |service| service.dead_letters.unwrap_or(0) as f64),
-    ("breaker", |service| f64::from(!matches!(service.breaker, None | Some(EffectiveState::Closed)))),
+    ("breaker", |service| {
+        f64::from(service.breaker.as_ref().is_some_and(|state| state.parse() != Ok(EffectiveState::Closed)))
+    }),
 ];
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {

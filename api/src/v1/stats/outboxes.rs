@@ -13,9 +13,7 @@ use hub_core::id::ServiceName;
 use hub_core::stats::{Outbox, RefusedSender};
 use hub_core::time::Timestamp;
 use hub_types::enums::OutboxStatus;
-use hub_types::relay::{RelayReportBody, RelayReportInput, RelayReportView};
-use serde::Serialize;
-use utoipa::ToSchema;
+use hub_types::relay::{OutboxView, RelayReportInput, RelayReportView};
 
 use crate::extract::{Caller, Params, read_priority_body};
 use crate::hub::Hub;
@@ -24,54 +22,25 @@ use crate::problem::Problem;
 
 const MAX_ID_BYTES: usize = 100;
 
-/// What the relays of a service report about its table `hub_outgoing`.
-#[derive(Debug, Serialize, ToSchema)]
-pub(in crate::v1) struct OutboxView {
-    /// All but `working` and `stopped` need an operator.
-    pub status: OutboxStatus,
-    /// How many relays run.
-    pub relays: usize,
-    /// The rows that wait, up to 10,000. With several tables, the figures are those of the worst.
-    pub rows: u32,
-    /// Those of them that the hub has refused.
-    pub refused_rows: u32,
-    /// The age of the first row at the time of the report.
-    pub oldest_seconds: u32,
-    /// Since when the status holds, if that is known.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
-    pub since: Option<Timestamp>,
-    /// The status and what to do, in one sentence.
-    pub explanation: String,
-    /// Whether the status is that of a bridge to RabbitMQ, which reports like a relay.
-    pub bridge: bool,
-}
+pub(in crate::v1) fn outbox_view(service: &ServiceName, outbox: &Outbox, now: Timestamp) -> OutboxView {
+    let Outbox { status, relays, ref report, age, .. } = *outbox;
+    let seconds_before_report = match status {
+        OutboxStatus::Working | OutboxStatus::Shared => None,
+        OutboxStatus::Stopped | OutboxStatus::Silent => Some(0),
+        OutboxStatus::Stuck => Some(report.oldest_seconds),
+        OutboxStatus::Failing => Some(report.failing_seconds),
+    };
 
-impl OutboxView {
-    pub(in crate::v1) fn new(service: &ServiceName, outbox: &Outbox, now: Timestamp) -> Self {
-        let Outbox { status, relays, ref report, age, .. } = *outbox;
-        let seconds_before_report = match status {
-            OutboxStatus::Working | OutboxStatus::Shared => None,
-            OutboxStatus::Stopped | OutboxStatus::Silent => Some(0),
-            OutboxStatus::Stuck => Some(report.oldest_seconds),
-            OutboxStatus::Failing => Some(report.failing_seconds),
-        };
-
-        Self {
-            status,
-            relays,
-            rows: report.rows,
-            refused_rows: report.refused_rows,
-            oldest_seconds: report.oldest_seconds,
-            since: seconds_before_report
-                .map(|seconds| now.minus(age + Duration::from_secs(seconds.into())).max(Timestamp::EPOCH)),
-            explanation: if report.bridge {
-                explain_bridge(service, status)
-            } else {
-                explain(service, outbox)
-            },
-            bridge: report.bridge,
-        }
+    OutboxView {
+        status: status.into_str().to_owned(),
+        relays,
+        rows: report.rows,
+        refused_rows: report.refused_rows,
+        oldest_seconds: report.oldest_seconds,
+        since: seconds_before_report
+            .map(|seconds| now.minus(age + Duration::from_secs(seconds.into())).max(Timestamp::EPOCH)),
+        explanation: if report.bridge { explain_bridge(service, status) } else { explain(service, outbox) },
+        bridge: report.bridge,
     }
 }
 
@@ -137,7 +106,7 @@ fn explain_bridge(service: &ServiceName, status: OutboxStatus) -> String {
     path = "/api/v1/relay-reports",
     operation_id = "reportRelay",
     tag = "messages",
-    request_body = RelayReportBody,
+    request_body = RelayReportInput,
     responses((status = 200, description = "The node has the report.", body = RelayReportView)),
 )]
 pub(super) async fn report(
@@ -150,7 +119,9 @@ pub(super) async fn report(
     caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
     params.finish()?;
     let body = read_priority_body(&hub, &headers, body).await?;
-    let RelayReportBody { report, refusals } = json::deserialize(&body.bytes)?;
+    let mut report: RelayReportInput = json::deserialize(&body.bytes)?;
+    // They are counted once, and not kept with the state.
+    let refusals = report.refusals.take();
 
     let service = check(&report, &caller).map_err(|error| Problem::fields(vec![error]))?;
     caller.require_sender(&service)?;

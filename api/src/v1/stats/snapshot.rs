@@ -9,17 +9,18 @@ use hub_core::control::State;
 use hub_core::id::ServiceName;
 use hub_core::registry::CheckKind;
 use hub_core::stats::{Counts, FlowCounts, NodeReport, Outboxes, Query, Range, Report, Step};
+use hub_types::breaker::EffectiveState;
+use hub_types::overview::Severity;
+use hub_types::stats::{NodeCoverage, ServiceStats, StatsCoverage, StatsPoint, TrafficStats};
 
-use super::outboxes::OutboxView;
-use super::view::{NodeCoverage, ServiceStats, StatsCoverage, StatsPoint, TrafficStats};
+use super::outboxes::outbox_view;
 use crate::current_stats::{self, Polls, fetch_reports};
 use crate::enums::ServiceStatus;
 use crate::hub::Hub;
 use crate::v1::backlogs::{BacklogsAndWaits, read_backlogs};
-use crate::v1::circuit_breaker::EffectiveState;
-use crate::v1::limited_by::LimitedBy;
+use crate::v1::circuit_breaker::effective_state;
+use crate::v1::limited_by::describe_limit;
 use crate::v1::service::service_status;
-use crate::v1::severity::Severity;
 
 /// The share of recent attempts that must fail for a flow to be failing.
 const FAILING_RATIO: f64 = 0.05;
@@ -91,7 +92,7 @@ impl Snapshot {
 
     /// The figures for counts of the whole period.
     pub(super) fn traffic(&self, counts: &Counts) -> TrafficStats {
-        TrafficStats::new(counts, self.coverage.end.since(self.coverage.start))
+        traffic_stats(counts, self.coverage.end.since(self.coverage.start))
     }
 
     /// How much of `count` steps from `first` on was counted.
@@ -108,7 +109,7 @@ impl Snapshot {
             (!covered.is_zero()).then(|| StatsPoint {
                 start: self.query.start_of(index).max(self.coverage.start),
                 seconds: covered.as_secs_f64(),
-                traffic: TrafficStats::new(&step.counts, covered),
+                traffic: traffic_stats(&step.counts, covered),
                 backlog: step.backlog,
                 in_flight: step.concurrency.map(|sample| sample.in_flight),
                 concurrency_limit: step.concurrency.map(|sample| sample.limit),
@@ -155,7 +156,7 @@ impl Snapshot {
             .state
             .breakers
             .get(name)
-            .map_or(EffectiveState::Closed, |breaker| EffectiveState::of(breaker, self.coverage.end));
+            .map_or(EffectiveState::Closed, |breaker| effective_state(breaker, self.coverage.end));
         let wait = self.backlogs.as_ref().and_then(|(_, waits)| waits.get(name)).copied();
         let severity = self.severity(name, &counts);
         let bottleneck = match breaker {
@@ -173,17 +174,17 @@ impl Snapshot {
 
         ServiceStats {
             name: name.clone(),
-            mode: service.map(|service| service.delivery.mode.into_str()),
-            status: service.map(|service| service_status(service, &self.state)),
+            mode: service.map(|service| service.delivery.mode.into_str().to_owned()),
+            status: service.map(|service| service_status(service, &self.state).into_str().to_owned()),
             checked: service.is_some_and(|service| service.health_check.kind != CheckKind::None),
             paused: service.is_some_and(|service| service.paused),
-            breaker: service.is_some_and(|service| service.is_pushed()).then_some(breaker),
+            breaker: service.is_some_and(|service| service.is_pushed()).then(|| breaker.to_string()),
             deleted_topic: self.state.deleted_topics.contains_key(name),
             failing: severity.is_some(),
-            severity,
+            severity: severity.map(|severity| severity.to_string()),
             unpolled_since: service.and_then(|service| self.polls.unpolled_since(service, &backlog?, wait?)),
-            limited_by: bottleneck.zip(service).map(|(limit, service)| LimitedBy::new(limit, service)),
-            outbox: self.outboxes.get(name).map(|outbox| OutboxView::new(name, &outbox, self.coverage.end)),
+            limited_by: bottleneck.zip(service).map(|(limit, service)| describe_limit(limit, service)),
+            outbox: self.outboxes.get(name).map(|outbox| outbox_view(name, &outbox, self.coverage.end)),
             traffic: self.traffic(&counts.total),
             backlog: backlog.map(|backlog| backlog.depth),
             oldest_due_seconds: wait.map(|wait| wait.as_secs()),
@@ -199,5 +200,16 @@ impl Snapshot {
                 (*accepted as f64, self.covered(index * steps, steps).as_secs_f64())
             });
         points.filter(|(_, seconds)| *seconds >= 1.0).map(|(accepted, seconds)| accepted / seconds).collect()
+    }
+}
+
+fn traffic_stats(counts: &Counts, period: Duration) -> TrafficStats {
+    TrafficStats {
+        accepted: counts.accepted,
+        delivered: counts.delivered,
+        failed: counts.failed,
+        rate: counts.accepted as f64 / period.as_secs_f64().max(1.0),
+        error_ratio: counts.error_ratio(),
+        p95_ms: counts.p95_ms(),
     }
 }

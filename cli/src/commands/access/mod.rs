@@ -9,15 +9,21 @@ use clap_complete::ArgValueCompleter;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_types::access::{AccessMode, AccessRule, AccessRuleItem, AllowedSender, DenialCount, RuleValues};
+use hub_types::stats::StatsView;
 use message_hub_client::{Answer, Call, Client, Error};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::args::ClientArgs;
+use crate::output::ColumnOf;
 use crate::pages::read_all;
 use crate::{Failure, Output, arg_parsers, completers, output, owners, unregistered};
 
 const RULE_TITLES: [&str; 6] = ["NAME", "MODE", "SERVICE", "MAY", "TYPES", "SET BY"];
+const DENIALS: &[ColumnOf<DenialCount>] = &[
+    ("COUNT", |counted| counted.count.to_string()),
+    ("RESULT", |counted| if counted.denial.is_enforced() { "refused" } else { "reported" }.to_owned()),
+    ("DENIAL", |counted| counted.denial.to_string()),
+];
 
 /// Say who may send to a service or a topic, and who may subscribe.
 #[derive(Debug, clap::Args)]
@@ -185,15 +191,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         }
         Command::Denials { range, service } => {
             let denials = read_denials(&client, range, service.as_ref()).await?;
-            let row = |DenialCount { denial, count }: &DenialCount| {
-                let result = if denial.is_enforced() { "refused" } else { "reported" };
-                vec![count.to_string(), result.to_owned(), denial.to_string()]
-            };
-            output.rows(
-                &["COUNT", "RESULT", "DENIAL"],
-                &denials.iter().map(row).collect::<Vec<_>>(),
-                &json!(denials),
-            )
+            output.rows_of(&denials, DENIALS, &json!(denials))
         }
     }
 }
@@ -225,29 +223,18 @@ async fn read_denials(
     range: &str,
     service: Option<&ServiceName>,
 ) -> Result<Vec<DenialCount>, Error> {
-    #[derive(Deserialize)]
-    struct DenialStats {
-        #[serde(default)]
-        denials: Vec<DenialCount>,
-        coverage: Value,
-    }
-
     let filter = service.map(|name| format!("&service={name}")).unwrap_or_default();
-    let DenialStats { denials, coverage } =
+    let StatsView { denials, coverage, .. } =
         client.send(Call::get(format!("/api/v1/stats?range={range}{filter}"))).await?.json()?;
-    let nodes = coverage["nodes"].as_array().into_iter().flatten();
 
-    for node in nodes.clone().filter(|node| node["error"].is_string()) {
-        output::note(&format!("warning: the denials of node {} are missing", node["id"]));
+    for node in coverage.nodes.iter().filter(|node| node.error.is_some()) {
+        output::note(&format!("warning: the denials of node {} are missing", node.id));
     }
-    if coverage["truncated"] == true {
+    if coverage.truncated {
         output::note("warning: a node has seen more flows or denials than it keeps");
     }
-    if let Some(since) =
-        nodes.map(|node| &node["started_at"]).chain([&coverage["start"]]).filter_map(Value::as_str).max()
-    {
-        output::note(&format!("the nodes have counted denials since {since}"));
-    }
+    let since = coverage.nodes.iter().filter_map(|node| node.started_at).fold(coverage.start, Ord::max);
+    output::note(&format!("the nodes have counted denials since {since}"));
     Ok(denials)
 }
 

@@ -5,15 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hub_core::access::{AccessRules, Scope, check_rule};
-use hub_core::id::{MessageId, SagaId, ServiceName};
+use hub_core::id::{MessageId, NameError, SagaId, ServiceName};
 use hub_types::access::{AccessMode, AccessRule, AllowedSender, Denial, DenialCount, ENLIST_TYPE};
+use hub_types::message::MessageView;
 use hub_types::origin::SagaOrigin;
 use hub_types::pattern::matches_pattern;
+use hub_types::saga::SagaView;
+use hub_types::schedule::{ScheduleMessage, ScheduleView};
+use hub_types::service::ServiceView;
+use hub_types::transaction::TransactionItem;
 use message_hub_client::{Call, Client, Error, TopicView};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{read_denials, read_rules};
+use crate::commands::whoami;
 use crate::pages::{read_all, read_at_least};
 use crate::{Failure, Output, output};
 
@@ -26,7 +32,9 @@ pub(super) struct Args {
     limit: usize,
 }
 
+/// A message without its content, of which thousands are kept at a time.
 #[derive(Deserialize)]
+#[serde(try_from = "MessageView<'static>")]
 struct StoredMessage {
     id: MessageId,
     sender_service: ServiceName,
@@ -36,35 +44,18 @@ struct StoredMessage {
     saga: Option<SagaOrigin>,
 }
 
-#[derive(Deserialize)]
-struct SagaSteps {
-    steps: Vec<StepTypes>,
-}
+impl TryFrom<MessageView<'_>> for StoredMessage {
+    type Error = NameError;
 
-#[derive(Deserialize)]
-struct StepTypes {
-    target_service: ServiceName,
-    action_type: String,
-    compensation_type: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Schedule {
-    message: ScheduledMessage,
-}
-
-#[derive(Deserialize)]
-struct ScheduledMessage {
-    sender_service: ServiceName,
-    #[serde(alias = "topic")]
-    target_service: ServiceName,
-    message_type: String,
-}
-
-#[derive(Deserialize)]
-struct TransactionParties {
-    owner: String,
-    participants: Vec<ServiceName>,
+    fn try_from(message: MessageView<'_>) -> Result<Self, NameError> {
+        Ok(Self {
+            id: message.id,
+            sender_service: message.sender_service.parse()?,
+            message_type: message.message_type.into_owned(),
+            topic: message.topic.as_deref().map(str::parse).transpose()?,
+            saga: message.saga,
+        })
+    }
 }
 
 /// What the rules must allow.
@@ -109,19 +100,20 @@ impl SeenTypes {
     }
 
     /// A schedule may not have run yet. If it publishes, its copies count, too.
-    fn add_schedule(&mut self, message: &ScheduledMessage, topics: &[TopicView]) {
-        let ScheduledMessage { sender_service: sender, target_service: target, message_type } = message;
-        self.add(sender.as_str(), target, message_type);
+    fn add_schedule(&mut self, message: &ScheduleMessage, topics: &[TopicView]) -> Result<(), Failure> {
+        let ScheduleMessage { sender_service, target_service, topic, message_type, .. } = message;
+        let sender = parse_name(sender_service)?;
+        let target = parse_name(target_service.as_deref().or(topic.as_deref()).unwrap_or_default())?;
+        self.add(sender_service, &target, message_type);
 
         let topic = topics.iter().find(|topic| topic.name == target.as_str());
         for subscription in topic.into_iter().flat_map(|topic| &topic.subscriptions) {
             let patterns = &subscription.message_types;
-            if (patterns.is_empty() || patterns.iter().any(|pattern| matches_pattern(pattern, message_type)))
-                && let Ok(subscriber) = subscription.service.parse()
-            {
-                self.add_copy(sender, target, &subscriber, message_type);
+            if patterns.is_empty() || patterns.iter().any(|pattern| matches_pattern(pattern, message_type)) {
+                self.add_copy(&sender, &target, &parse_name(&subscription.service)?, message_type);
             }
         }
+        Ok(())
     }
 
     fn take_rule(&mut self, name: &ServiceName, topic: Option<&TopicView>) -> AccessRule {
@@ -151,8 +143,8 @@ pub(super) async fn run(client: &Client, output: Output, args: &Args) -> Result<
     for name in &names {
         add_messages(client, name, args.limit, &mut seen).await?;
     }
-    for Schedule { message } in read_all(client, "/api/v1/schedules?limit=1000").await? {
-        seen.add_schedule(&message, &topics);
+    for schedule in read_all::<ScheduleView>(client, "/api/v1/schedules?limit=1000").await? {
+        seen.add_schedule(&schedule.message, &topics)?;
     }
     add_transactions(client, args.limit, &mut seen).await?;
 
@@ -169,7 +161,7 @@ pub(super) async fn run(client: &Client, output: Output, args: &Args) -> Result<
 
     let manifest = BTreeMap::from([("access", rules)]);
     if !output.is_table() {
-        return output.rows(&[], &[], &json!(manifest));
+        return output.result(&json!(manifest));
     }
     output::print(serde_saphyr::to_string(&manifest).map_err(Failure::failed)?.as_bytes())
 }
@@ -205,9 +197,8 @@ fn add_missing(patterns: &mut Vec<String>, more: Vec<String>) {
 
 /// With fewer scopes, the lists would silently hold only the token's own work.
 async fn require_full_view(client: &Client) -> Result<(), Failure> {
-    let session: Value = client.send(Call::get("/api/v1/session")).await?.json()?;
-    let has =
-        |scope: Scope| session["scopes"].as_array().is_some_and(|all| all.contains(&json!(scope.into_str())));
+    let scopes = whoami::read_session(client).await?.scopes;
+    let has = |scope: Scope| scopes.iter().any(|held| held == scope.into_str());
 
     if has(Scope::ClusterAdmin) && (has(Scope::MessagesTrack) || has(Scope::MessagesAdmin)) {
         return Ok(());
@@ -217,14 +208,13 @@ async fn require_full_view(client: &Client) -> Result<(), Failure> {
     ))
 }
 
-async fn registered_names(client: &Client) -> Result<Vec<ServiceName>, Error> {
-    #[derive(Deserialize)]
-    struct ServiceEntry {
-        name: ServiceName,
-    }
+async fn registered_names(client: &Client) -> Result<Vec<ServiceName>, Failure> {
+    let services: Vec<ServiceView> = read_all(client, "/api/v1/services?limit=1000").await?;
+    services.iter().map(|service| parse_name(&service.name)).collect()
+}
 
-    let services: Vec<ServiceEntry> = read_all(client, "/api/v1/services?limit=1000").await?;
-    Ok(services.into_iter().map(|service| service.name).collect())
+fn parse_name(name: &str) -> Result<ServiceName, Failure> {
+    name.parse().map_err(Failure::failed)
 }
 
 async fn add_messages(
@@ -232,7 +222,7 @@ async fn add_messages(
     target: &ServiceName,
     limit: usize,
     seen: &mut SeenTypes,
-) -> Result<(), Error> {
+) -> Result<(), Failure> {
     let path = format!("/api/v1/messages?target_service={target}&limit=500");
     let (messages, has_more) = read_at_least::<StoredMessage>(client, &path, limit).await?;
     if has_more {
@@ -261,8 +251,8 @@ async fn add_messages(
 }
 
 /// A saga starts only if it may send its compensations, too, and the traffic rarely shows those.
-async fn add_saga(client: &Client, sender: &str, id: SagaId, seen: &mut SeenTypes) -> Result<(), Error> {
-    let saga: SagaSteps = match client.send(Call::get(format!("/api/v1/sagas/{id}"))).await {
+async fn add_saga(client: &Client, sender: &str, id: SagaId, seen: &mut SeenTypes) -> Result<(), Failure> {
+    let saga: SagaView = match client.send(Call::get(format!("/api/v1/sagas/{id}"))).await {
         Err(Error::Refused(problem)) if problem.status == 404 => {
             output::note(&format!(
                 "warning: the saga {id} of {sender} is deleted; its compensations may be missing"
@@ -273,8 +263,9 @@ async fn add_saga(client: &Client, sender: &str, id: SagaId, seen: &mut SeenType
     };
 
     for step in saga.steps {
-        for message_type in step.compensation_type.iter().chain([&step.action_type]) {
-            seen.add(sender, &step.target_service, message_type);
+        let target = parse_name(&step.target_service)?;
+        for message_type in step.compensation_type.iter().chain(&step.action_type) {
+            seen.add(sender, &target, message_type);
         }
     }
     Ok(())
@@ -284,8 +275,8 @@ async fn add_saga(client: &Client, sender: &str, id: SagaId, seen: &mut SeenType
 /// others.
 async fn add_transactions(client: &Client, limit: usize, seen: &mut SeenTypes) -> Result<(), Error> {
     let (transactions, _) =
-        read_at_least::<TransactionParties>(client, "/api/v1/transactions?limit=500", limit).await?;
-    for TransactionParties { owner, participants } in transactions {
+        read_at_least::<TransactionItem>(client, "/api/v1/transactions?limit=500", limit).await?;
+    for TransactionItem { owner, participants, .. } in transactions {
         let is_service = owner.parse::<ServiceName>().is_ok();
         for participant in participants.iter().filter(|name| is_service && name.as_str() != owner) {
             seen.add(&owner, participant, ENLIST_TYPE);

@@ -20,6 +20,7 @@ use url::Url;
 
 use self::loopback::Listener;
 use super::token::unverified_claims;
+use super::whoami;
 use crate::args::ClientArgs;
 use crate::{Failure, output};
 
@@ -74,10 +75,9 @@ pub(crate) async fn login(args: LoginArgs) -> Result<(), Failure> {
     let LoginToken { token } = client.send(exchange).await?.json()?;
     store::replace(&hub, Some(token)).map_err(Failure::failed)?;
 
-    let session =
-        output::parse(&client.with_token_lookup(token_for).send(Call::get("/api/v1/session")).await?.body)?;
-    let name = session["name"].as_str().or_else(|| session["identity"].as_str()).unwrap_or_default();
-    output::note(&format!("logged in to {origin} as {}", output::one_line(name)));
+    let session = whoami::read_session(&client.with_token_lookup(token_for)).await?;
+    let name = session.name.or(session.identity).unwrap_or_default();
+    output::note(&format!("logged in to {origin} as {}", output::one_line(&name)));
     if args.client.has_own_token()? {
         output::note(
             "warning: commands prefer the token of --token, MESSAGE_HUB_TOKEN, a token file or a context",

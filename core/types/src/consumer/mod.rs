@@ -6,4 +6,6 @@ mod view;
 
 pub use input::{AckBatchInput, AckInput, ExtendInput, NackInput, ReceiveInput, ReleaseInput};
 pub use timeout::{MAX_ATTEMPT_TIMEOUT_MS, timeout_advice};
-pub use view::{CheckBackList, CheckBackView, LeaseView, ReceivedBatch, ReceivedMessage};
+pub use view::{
+    AckBatchItem, AckBatchView, CheckBackList, CheckBackView, LeaseView, ReceivedBatch, ReceivedMessage,
+};

@@ -11,6 +11,7 @@ use uuid::Uuid;
 use crate::id::MessageId;
 use crate::message::MessageStatus;
 use crate::origin::{SagaContext, ScheduleOrigin};
+use crate::problem::Problem;
 use crate::time::Timestamp;
 
 /// The messages that a consumer has received.
@@ -123,4 +124,23 @@ pub struct CheckBackView {
     pub message_id: MessageId,
     /// Its `check.path`.
     pub path: String,
+}
+
+/// The result of a batch of acks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AckBatchView {
+    /// One result for each id, in the order of the request.
+    pub results: Vec<AckBatchItem>,
+}
+
+/// The result for one message of a batch of acks: delivered, or its problem.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(untagged)]
+pub enum AckBatchItem {
+    /// The message is delivered.
+    Delivered(LeaseView),
+    /// The ack was refused.
+    Refused(Box<Problem>),
 }

@@ -1,10 +1,11 @@
-//! The responses to the calls that send a message, cancel it, or decide about a held one.
+//! The responses to the calls that send messages, cancel one, or decide about a held one.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use super::{MessageStatus, ReplyView, WaitingFor};
 use crate::id::MessageId;
+use crate::problem::Problem;
 use crate::time::Timestamp;
 
 /// A message that was accepted.
@@ -91,4 +92,50 @@ pub struct HeldView {
     /// released and delivered.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_have_arrived: bool,
+}
+
+/// The result of a batch.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct BatchView {
+    /// One result for each message, in the order of the request.
+    pub results: Vec<BatchItem>,
+}
+
+/// The result for one message of a batch: accepted, or its problem.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(untagged)]
+pub enum BatchItem {
+    /// The message was accepted.
+    Accepted(AcceptedView),
+    /// The message was refused.
+    Refused(Box<Problem>),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PENDING: &str = r#""id":"019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10","status":"pending","created_at":"2026-11-23T08:00:00Z""#;
+
+    #[test]
+    fn the_results_of_a_batch_tell_new_deleted_and_refused_messages_apart() {
+        let refused = r#"{"status":404,"code":"HUB-1202"}"#;
+        let text = format!(r#"{{"results":[{{{PENDING}}},{{{PENDING},"deleted":true}},{refused}]}}"#);
+
+        let BatchView { results } = serde_json::from_str(&text).unwrap();
+
+        let [BatchItem::Accepted(new), BatchItem::Accepted(repeat), BatchItem::Refused(problem)] = &*results
+        else {
+            panic!("{results:?}");
+        };
+        assert!(!new.deleted && repeat.deleted);
+        assert_eq!(problem.code, "HUB-1202");
+    }
+
+    #[test]
+    fn an_incomplete_accepted_message_is_not_read_as_a_problem() {
+        assert!(serde_json::from_str::<BatchItem>(r#"{"status":"pending"}"#).is_err());
+    }
 }

@@ -1,72 +1,10 @@
-//! RFC 9457 problems as the hub sends them.
+//! How a client reads a problem, and shows it.
 
 use std::fmt;
 
-use serde::Deserialize;
 use serde_json::Value;
 
-/// One wrong field.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-pub struct FieldProblem {
-    /// JSON pointer to the field.
-    #[serde(default)]
-    pub pointer: String,
-    /// What is wrong with it.
-    #[serde(default)]
-    pub detail: String,
-}
-
-/// What a participant voted on a transaction that was rolled back.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-pub struct VoteProblem {
-    /// Its branch.
-    #[serde(default)]
-    pub branch: String,
-    /// The participant's reason for voting no.
-    #[serde(default)]
-    pub reason: Option<String>,
-}
-
-/// Why a node refused or failed a request.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-pub struct Problem {
-    /// HTTP status.
-    #[serde(default)]
-    pub status: u16,
-    /// `HUB-nnnn`; empty if the answer did not come from the hub.
-    #[serde(default)]
-    pub code: String,
-    /// A short summary, the same for every occurrence.
-    #[serde(default)]
-    pub title: String,
-    /// Details of this occurrence.
-    #[serde(default)]
-    pub detail: Option<String>,
-    /// Identifies the request in the node's log.
-    #[serde(default)]
-    pub trace_id: Option<String>,
-    /// How long to wait before a retry, in milliseconds.
-    #[serde(default)]
-    pub retry_after_ms: Option<u64>,
-    /// Every wrong field.
-    #[serde(default)]
-    pub errors: Vec<FieldProblem>,
-    /// The participants' votes, if they are the cause.
-    #[serde(default)]
-    pub votes: Vec<VoteProblem>,
-    /// `unknown` if the write may have taken effect.
-    #[serde(default)]
-    pub outcome: Option<String>,
-    /// The message that the problem is about.
-    #[serde(default)]
-    pub message_id: Option<String>,
-    /// The state of that message, if it did not allow the change.
-    #[serde(default)]
-    pub message_status: Option<String>,
-    /// The original body, for output as JSON.
-    #[serde(skip)]
-    pub raw: Option<Value>,
-}
+use super::{BranchVote, FieldProblem, Problem};
 
 impl Problem {
     /// Parses a body. If it is not a problem document, the result shows the beginning of the body.
@@ -121,7 +59,7 @@ impl fmt::Display for Problem {
             let pointer = if error.pointer.is_empty() { "(whole body)" } else { &error.pointer };
             write!(f, "\n  {pointer}: {}", error.detail)?;
         }
-        for VoteProblem { branch, reason } in &self.votes {
+        for BranchVote { branch, reason, .. } in &self.votes {
             if let Some(reason) = reason {
                 write!(f, "\n  {branch}: {reason}")?;
             }
@@ -140,9 +78,21 @@ impl fmt::Display for Problem {
     }
 }
 
+/// The text of a problem without its reference to `errors`, whose entries are in the lines below it.
+pub fn strip_errors_hint(error: &str) -> String {
+    error.replace("; see `errors`", "")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_text_loses_its_reference_to_the_field_errors() {
+        let error = "HUB-1003: 2 fields are not valid; see `errors`\n  /a: is missing\n  /b: is missing";
+        let message = "HUB-1003: 2 fields are not valid\n  /a: is missing\n  /b: is missing";
+        assert_eq!(strip_errors_hint(error), message);
+    }
 
     #[test]
     fn reads_every_part() {
@@ -170,7 +120,8 @@ mod tests {
 
     #[test]
     fn who_voted_no_says_why() {
-        let body = br#"{"title":"Rolled back","votes":[{"branch":"a","vote":"prepared"},{"branch":"b","reason":"no money"}]}"#;
+        let body = br#"{"title":"Rolled back","votes":[{"branch":"a","service":"a","vote":"prepared"},
+            {"branch":"b","service":"b","vote":"no","reason":"no money"}]}"#;
         assert_eq!(Problem::parse(409, body).to_string(), "HTTP 409: Rolled back\n  b: no money");
     }
 

@@ -5,7 +5,7 @@ use serde_with::skip_serializing_none;
 
 use crate::id::ServiceName;
 
-/// The state of one relay. It holds nothing of what the rows say.
+/// The state of one relay or bridge. It holds nothing of what the rows say.
 #[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -36,38 +36,16 @@ pub struct RelayReportInput {
     /// Whether it is a bridge to RabbitMQ. Its `table_id` then stands for its routes, and it has no rows.
     #[serde(default)]
     pub bridge: bool,
-}
-
-/// The state of one relay or bridge, and what a bridge has refused.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[cfg_attr(feature = "openapi", schema(example = json!({"relay_id": "5f0c", "service": "character", "rows": 3, "refused_rows": 1, "oldest_seconds": 12, "failing_seconds": 0, "stopped": false})))]
-pub struct RelayReportBody {
-    /// Its state.
-    #[serde(flatten)]
-    pub report: RelayReportInput,
     /// What a bridge could not carry since its last report.
-    // Nodes before 0.6 ignore it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub refusals: Option<BridgeRefusals>,
 }
 
 /// Messages that a bridge could not carry, or only in part.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BridgeRefusals {
     /// How many.
     pub count: u32,
     /// The reason for the last one. The hub keeps 300 bytes of it.
     pub reason: String,
-}
-
-/// The response to a report.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct RelayReportView {
-    /// Another service whose relay reads the same table.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
-    pub shared_with: Option<ServiceName>,
 }

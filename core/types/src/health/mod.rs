@@ -1,0 +1,5 @@
+//! The body of `/health`.
+
+mod view;
+
+pub use view::{HealthReport, Leaders};

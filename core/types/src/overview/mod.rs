@@ -1,0 +1,5 @@
+//! The body of `/api/v1/overview`.
+
+mod view;
+
+pub use view::{Finding, MessageCounts, MinuteView, OverviewView, Severity};
