@@ -14,10 +14,11 @@ use futures::FutureExt as _;
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_storage::rabbitmq::bridge::{Consumer, Delivery, Publication, QueueVerdict, Session};
+use hub_types::message::{BatchInput, BatchView};
 use hub_types::shell::one_line;
 use message_hub_client::batch::{
-    BATCH_PATH, BatchResponse, MAX_BATCH_BYTES, MessageOutcome, atomic_results, is_batch_refusal,
-    is_key_reused, may_accept_smaller, parse_results,
+    BATCH_PATH, MAX_BATCH_BYTES, MessageOutcome, atomic_results, into_outcomes, is_batch_refusal,
+    is_key_reused, may_accept_smaller, request_body,
 };
 use message_hub_client::{Call, Error, MessageInput, Problem, source};
 use serde_json::{Value, json};
@@ -210,7 +211,7 @@ impl<'a> Inbound<'a> {
         loop {
             let Ok(batch) = timeout(IDLE_PROBE_INTERVAL, consumer.next_batch(BATCH_SIZE)).await else {
                 // Unlike a dry run, this counts under no rate limit and no access rule.
-                match self.probe(BATCH_PATH, &json!({"messages": []})).await {
+                match self.probe(BATCH_PATH, &json!(BatchInput::default())).await {
                     Ok(()) => self.supervisor.record_success(),
                     // Messages may have arrived during the probe.
                     Err(RouteError::Stopped) => {}
@@ -359,12 +360,10 @@ impl<'a> Inbound<'a> {
     }
 
     async fn send(&self, part: &[Pending]) -> Result<Vec<MessageOutcome>, RouteError> {
-        let (messages, contexts): (Vec<_>, Vec<_>) =
-            part.iter().map(|one| (one.item.message.as_str(), &one.item.context)).unzip();
-        let body = format!(r#"{{"messages":[{}],"contexts":{}}}"#, messages.join(","), json!(contexts));
+        let body = request_body(part.iter().map(|one| (one.item.message.as_str(), &one.item.context)));
 
         let results = match self.supervisor.bridge.client.send(Call::post(BATCH_PATH).json(body)).await {
-            Ok(response) => response.json::<BatchResponse>()?.results,
+            Ok(response) => response.json::<BatchView>()?.results,
             Err(Error::Refused(problem)) if let Some(results) = atomic_results(&problem, part.len()) => {
                 results
             }
@@ -372,7 +371,7 @@ impl<'a> Inbound<'a> {
             Err(error) => return Err(error.into()),
         };
 
-        parse_results(results, part.len()).ok_or(RouteError::Mismatch)
+        into_outcomes(results, part.len()).ok_or(RouteError::Mismatch)
     }
 
     /// Acks the messages that have ended, and removes them from `part`. Returns why others have not.

@@ -1,10 +1,14 @@
 //! The calls with which a route receives the messages of a pull service, and ends their leases.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
-use hub_types::consumer::ReceivedBatch;
-use message_hub_client::batch::{BatchResponse, is_transient};
-use message_hub_client::{Answer, Call, Error, ExtendInput, NackInput, ReceiveInput, ReceivedMessage};
+use hub_types::consumer::{
+    AckBatchInput, AckBatchItem, AckBatchView, ExtendInput, NackInput, ReceiveInput, ReceivedBatch,
+    ReceivedMessage, ReleaseInput,
+};
+use message_hub_client::batch::is_transient;
+use message_hub_client::{Answer, Call, Error};
 use serde::Serialize;
 use serde_json::json;
 
@@ -40,7 +44,7 @@ impl Leases<'_> {
     /// A release uses no retry.
     pub(crate) async fn release(self, messages: &[ReceivedMessage<'_>]) -> Result<(), RouteError> {
         for message in messages {
-            self.change(message, "release", &json!({"attempt": message.attempt})).await?;
+            self.change(message, "release", &ReleaseInput { attempt: message.attempt }).await?;
         }
         Ok(())
     }
@@ -65,18 +69,19 @@ impl Leases<'_> {
         if messages.is_empty() {
             return Ok(());
         }
-        let (ids, attempts): (Vec<_>, Vec<_>) =
-            messages.iter().map(|message| (message.id, message.attempt)).unzip();
-        let body = json!({"ids": ids, "attempts": attempts});
+        let body = AckBatchInput {
+            ids: messages.iter().map(|message| message.id).collect(),
+            attempts: messages.iter().map(|message| NonZeroU32::new(message.attempt)).collect(),
+        };
 
         loop {
-            let results = self.post("/api/v1/messages/ack", &body).await?.json::<BatchResponse>()?.results;
+            let results = self.post("/api/v1/messages/ack", &body).await?.json::<AckBatchView>()?.results;
             // Any other problem means that the message has ended in another way.
-            match results
-                .into_iter()
-                .filter_map(|result| serde_json::from_value(result).ok())
-                .find(is_transient)
-            {
+            let transient = results.into_iter().find_map(|result| match result {
+                AckBatchItem::Refused(problem) if is_transient(&problem) => Some(*problem),
+                _ => None,
+            });
+            match transient {
                 Some(problem) => self.0.back_off(problem.into()).await?,
                 None => return Ok(()),
             }

@@ -9,10 +9,11 @@ use indicatif::{ProgressBar, ProgressStyle};
 use message_hub_client::{Call, Client, JobAction, JobFilter, OutOfOrder, push_query};
 use serde_json::Value;
 
-use super::messages::{self, PageArgs};
+use super::messages;
 use crate::args::ClientArgs;
 use crate::bulk::{self, FilterArgs, JobKind, JobOptions, JobRequest, Jobs};
-use crate::output::{self, ColumnOf, optional};
+use crate::output::{self, Column, optional};
+use crate::pages::PageArgs;
 use crate::{Exit, Failure, Output, completers, unregistered};
 
 /// Show, replay or discard messages that could not be delivered.
@@ -132,7 +133,7 @@ impl Selection {
     }
 }
 
-const GROUPS: &[ColumnOf<DeadLetterGroup>] = &[
+const GROUPS: &[Column<DeadLetterGroup>] = &[
     ("COUNT", |group| group.count.to_string()),
     ("TO", |group| group.service.to_string()),
     ("TYPE", |group| group.message_type.to_string()),
@@ -143,7 +144,7 @@ const GROUPS: &[ColumnOf<DeadLetterGroup>] = &[
 ];
 
 /// The dead letters that were replayed or discarded.
-const CHANGED: &[ColumnOf<DeadLetterView>] =
+const CHANGED: &[Column<DeadLetterView>] =
     &[("ID", |message| message.id.to_string()), ("STATUS", |message| message.status.to_string())];
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
@@ -157,7 +158,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             }
             page.push(&mut path);
             let response = client.send(Call::get(path)).await?;
-            output.page_of(&response.body, messages::columns::DEAD_LETTERS)?;
+            output.page(&response.body, messages::columns::DEAD_LETTERS)?;
             unregistered::check_filter(&client, &response, service.as_ref()).await;
             Ok(())
         }
@@ -172,7 +173,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             if !complete {
                 output::note("only the newest 10,000 dead letters are counted");
             }
-            output.page_of(&response.body, GROUPS)?;
+            output.page(&response.body, GROUPS)?;
 
             if output.is_table() && !items.is_empty() {
                 output::note(
@@ -240,7 +241,7 @@ async fn call_each(
     }
     bar.finish_and_clear();
     if !changed.is_empty() || !output.is_table() {
-        output.rows_of(&changed, CHANGED, &Value::Array(documents))?;
+        output.list(&changed, CHANGED, &Value::Array(documents))?;
     }
     worst.map_or(Ok(()), |exit| Err(Failure::Reported(exit)))
 }

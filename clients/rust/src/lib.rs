@@ -40,7 +40,7 @@ pub use hub_types::message::{
     MessageOutcomeView, MessagePage, MessageStatus, MessageView, ReplyView, ResendError, ResendKind,
     WaitingFor,
 };
-pub use hub_types::problem::{BranchVote, FieldProblem, Problem, strip_errors_hint};
+pub use hub_types::problem::{BranchVote, FieldProblem, Problem};
 pub use hub_types::relay::{RelayReportInput, RelayReportView};
 pub use hub_types::revocation::RevocationInput;
 pub use hub_types::saga::SagaResolveInput;

@@ -14,7 +14,6 @@ mod waiting;
 use std::sync::Arc;
 
 pub(super) use filter::{ListQuery, MAX_LIMIT, NAME, READERS, label, list_query, visible_messages};
-pub use hub_types::message::{AcceptedView, AttemptView, MessageView, WaitingFor};
 pub(super) use read::{authorize_change, conflict, explain_wait, find, no_message, require_visible, show};
 pub(super) use search::{Narrowing, search};
 use utoipa_axum::router::OpenApiRouter;

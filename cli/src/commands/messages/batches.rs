@@ -7,18 +7,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use hub_types::problem::strip_errors_hint;
 use indicatif::{ProgressBar, ProgressStyle};
-use message_hub_client::{Call, Client, Error, Problem, source};
+use message_hub_client::batch::{
+    DEFAULT_BACKOFF, MAX_BATCH_BYTES, MAX_BATCH_SIZE, STALL_TIMEOUT, atomic_results, backoff_for,
+    is_batch_refusal, is_key_reused, is_transient, may_accept_smaller,
+};
+use message_hub_client::{BatchItem, Call, Client, Error, source};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::feed::{self, FeedItem};
 use super::prepare::{MessagePreparer, PreparedMessage, TargetKey};
-use crate::batch_policy::{
-    BatchResponse, DEFAULT_BACKOFF, MAX_BATCH_BYTES, MAX_BATCH_SIZE, STALL_TIMEOUT, atomic_results,
-    backoff_for, is_batch_refusal, is_key_reused, is_transient, may_accept_smaller,
-};
 use crate::{Exit, Failure, Output, arg_parsers, output};
 
 /// How long a message waits for others to fill its request.
@@ -35,6 +37,12 @@ struct Item {
     message: PreparedMessage,
     /// Whether an earlier request of this run may have stored it.
     may_be_stored: bool,
+}
+
+/// The results of a batch with all that the hub has written, which the JSON formats pass on.
+#[derive(Deserialize)]
+struct RawResults {
+    results: Vec<Value>,
 }
 
 /// The results so far.
@@ -246,7 +254,7 @@ impl BatchSender {
         let mut batch: Vec<Item> = self.queue.drain(..count).collect();
         match self.client.send(self.call(&batch)).await {
             Ok(response) => {
-                let BatchResponse { results } = response.json()?;
+                let RawResults { results } = response.json()?;
                 if results.len() != batch.len() {
                     return Err(Failure::failed(anyhow::anyhow!(
                         "the hub's answer does not match the request"
@@ -313,20 +321,21 @@ impl BatchSender {
         let mut again = Vec::new();
         let mut retry = None;
         for (mut item, result) in batch.into_iter().zip(results) {
-            if result.get("id").is_some() {
-                self.record_accepted(&item, result)?;
-                continue;
-            }
-            let problem: Problem =
-                serde_json::from_value(result.clone()).map_err(|source| Error::Answer { source })?;
+            let problem = match BatchItem::deserialize(&result).map_err(|source| Error::Answer { source })? {
+                BatchItem::Accepted(accepted) => {
+                    self.record_accepted(&item, accepted.replayed, result)?;
+                    continue;
+                }
+                BatchItem::Refused(problem) => problem,
+            };
             if item.message.derived_key.is_some() && is_key_reused(&problem) {
                 // A derived key stands for one message, so that was sent in another notation.
-                self.record_accepted(&item, json!({ "replayed": true }))?;
+                self.record_accepted(&item, true, json!({ "replayed": true }))?;
             } else if is_batch_refusal(&problem) {
                 again.push(item);
             } else if is_transient(&problem) {
                 item.may_be_stored |= problem.is_unknown();
-                retry = Some((backoff_for(&problem), Error::Refused(Box::new(problem)).into()));
+                retry = Some((backoff_for(&problem), Error::Refused(problem).into()));
                 again.push(item);
             } else {
                 self.record_refusal(&item, &problem.to_string(), result)?;
@@ -341,9 +350,9 @@ impl BatchSender {
         batch.into_iter().rev().for_each(|item| self.queue.push_front(item));
     }
 
-    fn record_accepted(&mut self, item: &Item, mut result: Value) -> Result<(), Failure> {
+    fn record_accepted(&mut self, item: &Item, replayed: bool, mut result: Value) -> Result<(), Failure> {
         self.last_progress = source::instant();
-        if result.get("replayed") == Some(&Value::Bool(true)) {
+        if replayed {
             self.totals.repeated += 1;
             if item.message.derived_key.is_some() && !item.may_be_stored {
                 self.record_skipped(item.line);
@@ -419,7 +428,7 @@ impl BatchSender {
         if self.totals.listed.len() < MAX_LISTED {
             self.totals.listed.push(document);
         }
-        self.bar.suspend(|| output::note(&format!("line {line}: {}", output::strip_errors_hint(cause))));
+        self.bar.suspend(|| output::note(&format!("line {line}: {}", strip_errors_hint(cause))));
         Ok(())
     }
 

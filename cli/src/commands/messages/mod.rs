@@ -8,12 +8,12 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::time::Timestamp;
 use hub_types::message::{AcceptedView, CancelledView, HeldView, MessageView};
 use message_hub_client::{Answer, Call, Client, JobAction, JobFilter, push_query};
-use serde::de::DeserializeOwned;
 
 use crate::args::ClientArgs;
 use crate::bulk::{self, FilterArgs, JobKind, JobOptions, JobRequest, Jobs};
-use crate::output::{ColumnOf, optional, print_item_of, print_list_of};
-use crate::{Failure, Output, completers, note, pages, time_args, unregistered};
+use crate::output::{Column, optional, print_item, print_list};
+use crate::pages::PageArgs;
+use crate::{Failure, Output, completers, note, time_args, unregistered};
 
 mod attempts;
 mod batches;
@@ -30,20 +30,20 @@ mod watch;
 
 pub(crate) use erase::erase_one;
 
-const ACCEPTED: &[ColumnOf<AcceptedView>] = &[
+const ACCEPTED: &[Column<AcceptedView>] = &[
     ("id", |message| message.id.to_string()),
     // How a deleted message has ended is unknown.
     ("status", |message| optional((!message.deleted).then_some(&message.status))),
     ("created", |message| message.created_at.to_string()),
 ];
 
-const CANCELLED: &[ColumnOf<CancelledView>] = &[
+const CANCELLED: &[Column<CancelledView>] = &[
     ("id", |message| message.id.to_string()),
     ("status", |message| message.status.to_string()),
     ("may have arrived", |message| message.may_have_arrived.to_string()),
 ];
 
-const HELD: &[ColumnOf<HeldView>] = &[
+const HELD: &[Column<HeldView>] = &[
     ("id", |message| message.id.to_string()),
     ("status", |message| message.status.to_string()),
     ("may have arrived", |message| optional(message.may_have_arrived.then_some(true))),
@@ -120,7 +120,7 @@ impl Cancel {
     async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
         if let Some(id) = self.id {
             let response = client.send(Call::delete(format!("/api/v1/messages/{id}"))).await?;
-            return output.item_of(&response.body, CANCELLED);
+            return output.item(&response.body, CANCELLED);
         }
         let filter = JobFilter { status: self.status.clone(), ..self.choice.to_filter(JobKind::Messages) };
         let options = &self.options;
@@ -199,37 +199,6 @@ impl Filter {
     }
 }
 
-/// Which page of a list.
-#[derive(Debug, clap::Args)]
-pub(crate) struct PageArgs {
-    /// Number of items, up to 500.
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=500), value_name = "N")]
-    limit: u16,
-    /// Cursor that the previous page ended with.
-    #[arg(long)]
-    cursor: Option<String>,
-}
-
-impl PageArgs {
-    /// Adds it to a path.
-    pub(crate) fn push(&self, path: &mut String) {
-        push_query(path, "limit", &self.limit.to_string());
-        if let Some(cursor) = &self.cursor {
-            push_query(path, "cursor", cursor);
-        }
-    }
-
-    /// Shows this page of a list that the hub may have to search for, and returns how many items it has.
-    pub(crate) async fn show_search<T: DeserializeOwned>(
-        &self,
-        client: &Client,
-        output: Output,
-        list: (&str, &[ColumnOf<T>]),
-    ) -> Result<usize, Failure> {
-        pages::show_search_of(client, output, list, self.limit.into(), self.cursor.as_deref()).await
-    }
-}
-
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.client.client()?;
     let output = args.client.output();
@@ -267,7 +236,7 @@ fn show_accepted(output: Output, response: &Answer) -> Result<(), Failure> {
         note("the message has ended since, and is deleted");
     }
 
-    output.item_of(&response.body, ACCEPTED)?;
+    output.item(&response.body, ACCEPTED)?;
     if output.is_table() && !deleted {
         note(&format!("to see what becomes of it: message-hub messages get {id}"));
     }
@@ -277,7 +246,7 @@ fn show_accepted(output: Output, response: &Answer) -> Result<(), Failure> {
 /// Ends the wait of a held message.
 async fn resolve_held(client: &Client, output: Output, id: MessageId, how: &str) -> Result<(), Failure> {
     let response = client.send(Call::post(format!("/api/v1/messages/{id}/{how}"))).await?;
-    output.item_of(&response.body, HELD)
+    output.item(&response.body, HELD)
 }
 
 /// Shows a message with its attempts. The JSON formats print the node's own text, with all that a newer node
@@ -287,16 +256,16 @@ pub(crate) fn show(output: Output, response: &Answer) -> Result<(), Failure> {
         return output.raw(&response.body);
     }
     let message: MessageView<'_> = response.json()?;
-    print_item_of(&message, columns::ITEM)?;
-    print_list_of(message.copies.as_deref().unwrap_or_default(), columns::COPIES)?;
+    print_item(&message, columns::ITEM)?;
+    print_list(message.copies.as_deref().unwrap_or_default(), columns::COPIES)?;
     if message.copies.as_ref().is_some_and(Vec::is_empty) {
         note("no subscription matched, so nobody got a copy");
     }
-    print_list_of(message.attempts.as_deref().unwrap_or_default(), attempts::COLUMNS)
+    print_list(message.attempts.as_deref().unwrap_or_default(), attempts::COLUMNS)
 }
 
 async fn show_list(client: &Client, output: Output, list: &List) -> Result<(), Failure> {
-    let count = list.page.show_search(client, output, (&list_path(list), columns::LIST)).await?;
+    let count = list.page.show_search(client, output, &list_path(list), columns::LIST).await?;
 
     if let Some(target) = list.filter.target.as_ref().filter(|_| count == 0) {
         unregistered::check(client, target).await;

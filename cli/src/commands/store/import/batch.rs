@@ -2,33 +2,10 @@
 
 use std::sync::Arc;
 
-use hub_core::message::MessageInput;
 use hub_storage::postgres::LegacyMessage;
-use message_hub_client::batch::MAX_BATCH_BYTES;
-use message_hub_client::{Call, Client, Error, Problem};
-use serde::{Deserialize, Serialize};
-use uuid::Uuid;
-
-#[derive(Serialize)]
-struct BatchRequest {
-    messages: Vec<MessageInput>,
-}
-
-#[derive(Deserialize)]
-struct BatchResponse {
-    results: Vec<RowResult>,
-}
-
-#[derive(Deserialize)]
-#[serde(untagged)]
-pub(super) enum RowResult {
-    Accepted {
-        id: Uuid,
-        #[serde(default)]
-        replayed: bool,
-    },
-    Failed(Box<Problem>),
-}
+use hub_types::message::{BatchInput, BatchItem, BatchView, MessageInput};
+use message_hub_client::batch::{BATCH_PATH, MAX_BATCH_BYTES};
+use message_hub_client::{Call, Client, Error};
 
 /// How many of the first rows fit into a request.
 pub(super) fn count_fitting(rows: &[LegacyMessage]) -> usize {
@@ -46,12 +23,12 @@ pub(super) async fn send(
     client: &Client,
     rows: &[LegacyMessage],
     allow_unregistered: bool,
-) -> Result<Vec<RowResult>, Error> {
+) -> Result<Vec<BatchItem>, Error> {
     let invalid = |source| Error::Answer { source };
-    let body = serde_json::to_string(&BatchRequest { messages: rows.iter().map(message).collect() })
-        .map_err(invalid)?;
-    let path = format!("/api/v1/messages/batch?atomic=false&allow_unregistered={allow_unregistered}");
-    let BatchResponse { results } = client.send(Call::post(path).json(body)).await?.json()?;
+    let input = BatchInput { messages: rows.iter().map(message).collect(), contexts: None };
+    let body = serde_json::to_string(&input).map_err(invalid)?;
+    let path = format!("{BATCH_PATH}?atomic=false&allow_unregistered={allow_unregistered}");
+    let BatchView { results } = client.send(Call::post(path).json(body)).await?.json()?;
     if results.len() != rows.len() {
         return Err(invalid(serde::de::Error::invalid_length(results.len(), &"one result for each message")));
     }

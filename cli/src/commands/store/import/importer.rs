@@ -4,13 +4,14 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use hub_storage::postgres::LegacyMessage;
+use hub_types::message::{AcceptedView, BatchItem};
 use message_hub_client::batch::{
     DEFAULT_BACKOFF, STALL_TIMEOUT, backoff_for, is_key_reused, is_transient, may_accept_smaller,
 };
 use message_hub_client::{Client, Error, Problem, source};
 use uuid::Uuid;
 
-use super::batch::{self, RowResult};
+use super::batch;
 use super::journal::{Journal, JournalEntry, RowState, SendAttempt};
 use super::report::Report;
 use crate::Failure;
@@ -100,7 +101,7 @@ impl Importer {
         let results = match batch::send(&self.client, rows, self.allow_unregistered).await {
             Ok(results) => results,
             Err(Error::Refused(problem)) if rows.len() == 1 && may_accept_smaller(&problem) => {
-                vec![RowResult::Failed(problem)]
+                vec![BatchItem::Refused(problem)]
             }
             Err(error) => {
                 if matches!(error, Error::Unreachable { .. }) || error.problem().is_some_and(had_no_effect) {
@@ -113,16 +114,16 @@ impl Importer {
         let mut error = None;
         for (row, result) in std::mem::take(rows).into_iter().zip(results) {
             match result {
-                RowResult::Accepted { id, replayed } => {
-                    entries.push(JournalEntry::Accepted { row: row.id, message: Some(id) });
+                BatchItem::Accepted(AcceptedView { id, replayed, .. }) => {
+                    entries.push(JournalEntry::Accepted { row: row.id, message: Some(id.0) });
                     self.report.imported += u64::from(!replayed);
                     self.report.imported_before += u64::from(replayed);
                 }
-                RowResult::Failed(problem) if is_key_reused(&problem) => {
+                BatchItem::Refused(problem) if is_key_reused(&problem) => {
                     entries.push(JournalEntry::Accepted { row: row.id, message: None });
                     self.report.imported_before += 1;
                 }
-                RowResult::Failed(problem) => {
+                BatchItem::Refused(problem) => {
                     if fresh.contains(&row.id) && had_no_effect(&problem) {
                         entries.push(JournalEntry::Refused { row: row.id });
                     }
