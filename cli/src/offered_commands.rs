@@ -14,7 +14,7 @@ fn each_offered_command_has_the_options_and_arguments_of_its_definition() {
     let mut parse = |pattern: &str| {
         cli.try_get_matches_from_mut(render(pattern, &vec!["x".to_owned(); pattern.len()]).split(' '))
     };
-    for pattern in PATTERNS.iter().map(|(_, pattern)| *pattern).chain([SEND_PATTERN]) {
+    for pattern in PATTERNS.iter().copied().chain([SEND_PATTERN]) {
         if let Err(error) = parse(pattern) {
             panic!("{pattern}: {error}");
         }

@@ -9,18 +9,19 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
+use hub_types::message::AcceptedView;
 use hub_types::raw_json::compact;
-use minijinja::value::Serde;
-use minijinja::{Value, context};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::api::{ApiRequest, Problem};
+use crate::api::{ApiRequest, ApiResponse, Problem};
 use crate::cookies::FormKey;
-use crate::page::{Page, form_problem_page, problem_page, render};
-use crate::pages::messages::path_segment;
+use crate::page::render;
+use crate::pages::problem::{form_problem_page, problem_page};
+use crate::pages::result;
 use crate::query::Params;
 use crate::request::PageRequest;
 use crate::state::{Console, HOME};
+use crate::viewer::Viewer;
 
 const REASON: HeaderName = HeaderName::from_static("hub-reason");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -43,8 +44,8 @@ type Members = BTreeMap<String, Box<RawValue>>;
 /// - `text:NAME` and `json:NAME` become members of the body; `NAME/PLACE` replaces a value inside one. They
 ///   must not be blank, because the call means something else without them. Only `json?:NAME` may be.
 /// - All `id` together become its `filter`.
-/// - `then` is the next page; `{id}` in it stands for the id in the answer. With `show`, the answer is shown
-///   first, under this title.
+/// - `then` is the next page; `{id}` in it stands for the id of the sent message. With `show`, the answer is
+///   shown first, under this title.
 pub(crate) async fn submit(State(console): State<Arc<Console>>, parts: Parts, body: Bytes) -> Response {
     let request = PageRequest::new(&console, &parts);
     let form = Params::parse(&body);
@@ -53,41 +54,41 @@ pub(crate) async fn submit(State(console): State<Arc<Console>>, parts: Parts, bo
         return problem_page(&request, &Problem::new(StatusCode::FORBIDDEN, "Nothing was done", detail))
             .await;
     }
-    let me = match request.get("/api/v1/session").await {
-        Ok(me) => Value::from(Serde(me)),
+    let me = match Viewer::of(&request).await {
+        Ok(me) => me,
         Err(problem) => return problem_page(&request, &problem).await,
     };
-    match call_api(&request, &form).await {
-        Ok(found) if form.get("show").is_some() => {
-            let then = redirect_target(form.get("then")).to_owned();
-            let service = form.get("service");
-            let data = context! { answer => Serde(found), then, service };
-            let title = form.get("show").unwrap_or_default();
-            render(&request, StatusCode::OK, me, Page::plain("result.html", title, data))
-        }
-        Ok(found) => {
-            let id = found["id"].as_str().unwrap_or_default();
-            let then = redirect_target(form.get("then")).replace("{id}", &path_segment(id));
-            let mark = if then.contains('?') { '&' } else { '?' };
-            let done = form.select(&["done"], &[]);
-            Redirect::to(&format!("{then}{mark}{done}")).into_response()
-        }
-        Err(problem) if problem.body["code"] == KEY_REUSED => {
+    match call_api(&request, &form).await.and_then(|response| next_page(&request, &me, &form, &response)) {
+        Ok(response) => response,
+        Err(problem) if problem.body.code == KEY_REUSED => {
             let detail = "you sent this form before, with other content: check what came of it, then reload the page and try again";
             problem_page(&request, &Problem::new(StatusCode::CONFLICT, "Nothing was done", detail)).await
         }
-        Err(problem) if problem.body["code"] == OUT_OF_ORDER => {
-            let fields = Serde(form.iter().collect::<Vec<_>>());
-            let data = context! { problem => Serde(&problem.body), call_path => form.get("path"), fields };
-            render(
-                &request,
-                problem.status,
-                me,
-                Page::plain("out_of_order.html", "Replay out of order?", data),
-            )
+        Err(problem) if problem.body.code == OUT_OF_ORDER => {
+            render(&request, problem.status, Some(&me), result::out_of_order(&form, &problem))
         }
         Err(problem) => form_problem_page(&request, &problem, &form).await,
     }
+}
+
+fn next_page(
+    request: &PageRequest,
+    me: &Viewer,
+    form: &Params,
+    response: &ApiResponse,
+) -> Result<Response, Problem> {
+    let mut then = redirect_target(form.get("then")).to_owned();
+    if let Some(title) = form.get("show") {
+        let page = result::page(title, response, form.get("service"), &then)?;
+        return Ok(render(request, StatusCode::OK, Some(me), page));
+    }
+
+    if then.contains("{id}") {
+        then = then.replace("{id}", &response.parse::<AcceptedView>()?.id.to_string());
+    }
+    let mark = if then.contains('?') { '&' } else { '?' };
+    let done = form.select(&["done"], &[]);
+    Ok(Redirect::to(&format!("{then}{mark}{done}")).into_response())
 }
 
 /// The page that follows a form: `then` if it is a page of the console, otherwise the first page.
@@ -99,7 +100,7 @@ pub(crate) fn redirect_target(then: Option<&str>) -> &str {
     then.filter(own).filter(fits_header).unwrap_or(HOME)
 }
 
-async fn call_api(request: &PageRequest, form: &Params) -> Result<serde_json::Value, Problem> {
+async fn call_api(request: &PageRequest, form: &Params) -> Result<ApiResponse, Problem> {
     let bad = |detail: &str| Problem::new(StatusCode::BAD_REQUEST, "Nothing was done", detail);
     let path = form.get("path").filter(|path| path.starts_with(API_PREFIX));
     let path = path.ok_or_else(|| bad("the form names no call of the API"))?;
@@ -112,7 +113,7 @@ async fn call_api(request: &PageRequest, form: &Params) -> Result<serde_json::Va
     let key = form.get("key").and_then(|key| HeaderValue::from_str(key).ok());
     headers.extend(key.map(|key| (IDEMPOTENCY_KEY, key)));
     let call = ApiRequest { method: method.unwrap_or(Method::POST), path, body, headers };
-    Ok(request.call(call).await?.body)
+    request.call(call).await
 }
 
 /// The body; `None` if the call has none.

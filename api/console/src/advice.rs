@@ -4,16 +4,14 @@ use hub_types::consumer::timeout_advice;
 use hub_types::id::NodeId;
 use hub_types::message::{AttemptView, MessageStatus, MessageView};
 use hub_types::target_reason;
-use serde::Serialize;
 
-use crate::filters::{duration, shorten};
+use crate::text::{millis, shorten};
 
 /// How much of the target's own words a cause quotes.
 const MAX_QUOTED_CHARS: usize = 200;
 
 /// What helps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Remedy {
     /// Start the service, or correct its address.
     Address,
@@ -26,7 +24,7 @@ pub(crate) enum Remedy {
 }
 
 /// The meaning of a failure.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Advice {
     /// What happened.
     pub(crate) cause: String,
@@ -62,7 +60,7 @@ pub(crate) fn advise(message: &MessageView<'_>) -> Option<Advice> {
         (_, false) => " The hub retries by itself.",
     };
     let limit = if last.error_class.as_deref() == Some("timeout") {
-        format!(" The attempt ended after {}, and {}.", duration(last.duration_ms.into()), timeout_advice())
+        format!(" The attempt ended after {}, and {}.", millis(last.duration_ms), timeout_advice())
     } else {
         String::new()
     };
@@ -190,7 +188,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::tests::{attempt, message};
+    use crate::tests::fixtures::{attempt, message};
 
     fn advice(status: &str, attempts: Vec<Value>) -> Option<Advice> {
         let mut message = message(status, "retry");

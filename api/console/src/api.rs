@@ -7,24 +7,27 @@ use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use hub_types::raw_json::parse_response;
+use hub_types::problem::Problem as ProblemView;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 use tower::ServiceExt;
 
-/// A refusal of the API.
+/// Why a page cannot be shown, or a form was not carried out.
 #[derive(Clone, Debug)]
 pub(crate) struct Problem {
-    /// The HTTP status.
     pub(crate) status: StatusCode,
-    /// The problem document (RFC 9457).
-    pub(crate) body: Value,
+    pub(crate) body: Box<ProblemView>,
 }
 
 impl Problem {
     /// A problem that the console itself has found.
     pub(crate) fn new(status: StatusCode, title: &str, detail: &str) -> Self {
-        Self { status, body: json!({"title": title, "detail": detail, "status": status.as_u16()}) }
+        let body = ProblemView {
+            title: title.to_owned(),
+            detail: Some(detail.to_owned()),
+            ..ProblemView::default()
+        };
+        Self { status, body: Box::new(body) }
     }
 
     /// The API's response does not have the expected shape.
@@ -33,34 +36,30 @@ impl Problem {
     }
 }
 
-/// For programs. People get [`problem_page`](crate::page::problem_page).
+/// For programs. People get [`problem_page`](crate::pages::problem::problem_page).
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        (self.status, [(CONTENT_TYPE, "application/problem+json")], self.body.to_string()).into_response()
+        let body =
+            json!({"title": self.body.title, "detail": self.body.detail, "status": self.status.as_u16()});
+        (self.status, [(CONTENT_TYPE, "application/problem+json")], body.to_string()).into_response()
     }
 }
 
 /// A successful answer.
 pub(crate) struct ApiResponse {
-    /// Its headers.
     pub(crate) headers: HeaderMap,
-    /// Its body, in which users' JSON is text; null if it has none.
-    pub(crate) body: Value,
     /// Its body as it was sent.
     pub(crate) text: Bytes,
 }
 
 impl ApiResponse {
-    /// Its body as `T`.
     pub(crate) fn parse<T: DeserializeOwned>(&self) -> Result<T, Problem> {
         serde_json::from_slice(&self.text).map_err(|error| Problem::unreadable(&error))
     }
 }
 
-/// One call.
 #[derive(Clone)]
 pub(crate) struct ApiRequest<'a> {
-    /// The method.
     pub(crate) method: Method,
     /// Path and query.
     pub(crate) path: &'a str,
@@ -71,7 +70,6 @@ pub(crate) struct ApiRequest<'a> {
 }
 
 impl<'a> ApiRequest<'a> {
-    /// Reads `path`.
     pub(crate) fn get(path: &'a str) -> Self {
         Self { method: Method::GET, path, body: None, headers: HeaderMap::new() }
     }
@@ -107,14 +105,12 @@ pub(crate) async fn call(
     let (parts, body) = response.into_parts();
     let broken = |_| Problem::new(StatusCode::BAD_GATEWAY, "The answer broke off", "try again");
     let text = body.collect().await.map_err(broken)?.to_bytes();
-    let body = if text.is_empty() {
-        Value::Null
-    } else {
-        parse_response(&text).map_err(|error| Problem::unreadable(&error))?
-    };
     if parts.status.is_success() {
-        Ok(ApiResponse { headers: parts.headers, body, text })
+        Ok(ApiResponse { headers: parts.headers, text })
     } else {
-        Err(Problem { status: parts.status, body })
+        Err(Problem {
+            status: parts.status,
+            body: Box::new(ProblemView::parse(parts.status.as_u16(), &text)),
+        })
     }
 }

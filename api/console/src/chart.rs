@@ -1,19 +1,18 @@
 //! Draws line charts as SVG. They hold only figures, and no text from users.
 
-use minijinja::Value;
+use askama::filters::HtmlSafeOutput;
 use plotters::prelude::*;
-use serde::Serialize;
 
-use crate::filters::figure;
+use crate::text::figure;
 
+pub(crate) type Svg = HtmlSafeOutput<String>;
 pub(crate) type DrawError = DrawingAreaErrorKind<std::io::Error>;
 
 const CHART_SIZE: (u32, u32) = (420, 170);
 const SPARKLINE_SIZE: (u32, u32) = (80, 24);
 
 /// The colour of a line. The style sheet replaces each value with that of the reader's colour scheme.
-#[derive(Clone, Copy, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy)]
 pub(crate) enum Tone {
     Main,
     Good,
@@ -21,6 +20,15 @@ pub(crate) enum Tone {
 }
 
 impl Tone {
+    /// Its class in a legend.
+    pub(crate) const fn class(self) -> &'static str {
+        match self {
+            Self::Main => "main",
+            Self::Good => "good",
+            Self::Bad => "bad",
+        }
+    }
+
     const fn color(self) -> RGBColor {
         match self {
             Self::Main => BLUE,
@@ -46,13 +54,17 @@ pub(crate) struct Line {
 }
 
 impl Line {
+    pub(crate) fn last(&self) -> Option<f64> {
+        self.points.iter().rev().find_map(|(_, value)| *value)
+    }
+
     pub(crate) fn peak(&self) -> f64 {
         self.points.iter().filter_map(|(_, value)| *value).fold(0.0, f64::max)
     }
 }
 
 /// A chart with both axes.
-pub(crate) fn line_chart(axis: TimeAxis, lines: &[Line]) -> Result<Value, DrawError> {
+pub(crate) fn line_chart(axis: TimeAxis, lines: &[Line]) -> Result<Svg, DrawError> {
     draw(CHART_SIZE, |area| {
         // At least 4, so that the ticks are whole numbers.
         let top = lines.iter().map(Line::peak).fold(4.0, f64::max) * 1.1;
@@ -93,7 +105,7 @@ pub(crate) fn line_chart(axis: TimeAxis, lines: &[Line]) -> Result<Value, DrawEr
 }
 
 /// A small line without axes.
-pub(crate) fn sparkline(values: &[f64]) -> Result<Value, DrawError> {
+pub(crate) fn sparkline(values: &[f64]) -> Result<Svg, DrawError> {
     draw(SPARKLINE_SIZE, |area| {
         let top = values.iter().copied().fold(f64::EPSILON, f64::max);
         let mut chart =
@@ -106,12 +118,12 @@ pub(crate) fn sparkline(values: &[f64]) -> Result<Value, DrawError> {
 fn draw(
     size: (u32, u32),
     paint: impl FnOnce(&DrawingArea<SVGBackend<'_>, plotters::coord::Shift>) -> Result<(), DrawError>,
-) -> Result<Value, DrawError> {
+) -> Result<Svg, DrawError> {
     let mut svg = String::new();
     {
         let area = SVGBackend::with_string(&mut svg, size).into_drawing_area();
         paint(&area)?;
         area.present()?;
     }
-    Ok(Value::from_safe_string(svg))
+    Ok(HtmlSafeOutput(svg))
 }

@@ -2,24 +2,10 @@
 
 use std::fmt::Write;
 
-use hub_types::command::{PATTERNS, render};
 use hub_types::shell::quote;
-use minijinja::Value;
-use minijinja::value::Rest;
 
 /// Where `message-hub` looks for a node unless it is told otherwise.
 const DEFAULT_URL: &str = "http://127.0.0.1:8200";
-
-/// The functions of [`hub_types::command`] for templates, by their names.
-pub(crate) fn template_functions() -> Value {
-    let text = |value: &Value| if value.is_none() { String::new() } else { value.to_string() };
-    let function = |pattern: &'static str| {
-        Value::from_function(move |values: Rest<Value>| {
-            render(pattern, &values.iter().map(text).collect::<Vec<_>>())
-        })
-    };
-    Value::from_pairs(PATTERNS.iter().map(|(name, pattern)| (*name, function(pattern))))
-}
 
 /// The same call with `curl`. The token stays in the environment.
 pub(crate) fn curl(origin: &str, with_token: bool, method: &str, path: &str, body: &str) -> String {
@@ -41,11 +27,7 @@ pub(crate) fn curl(origin: &str, with_token: bool, method: &str, path: &str, bod
 
 /// A command of `message-hub` with the address of this node, unless it is the default.
 pub(crate) fn command(origin: &str, command: &str) -> String {
-    if command.is_empty() || origin == DEFAULT_URL {
-        command.to_owned()
-    } else {
-        format!("{command} --url {}", quote(origin))
-    }
+    if origin == DEFAULT_URL { command.to_owned() } else { format!("{command} --url {}", quote(origin)) }
 }
 
 #[cfg(test)]

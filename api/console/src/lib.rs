@@ -5,30 +5,31 @@ mod action;
 mod advice;
 mod api;
 mod assets;
-mod bulk;
+mod button;
 mod chart;
 mod commands;
 mod cookies;
-mod correction;
 mod export;
-mod filters;
+mod html;
+mod link;
+mod list;
 mod login;
 mod map;
 mod page;
 mod pages;
-mod permissions;
-
+mod parts;
 mod query;
 mod random;
+mod rate;
 mod request;
-
 mod sign_in;
 mod sso;
 mod state;
-mod stats;
-mod templates;
 #[cfg(test)]
 mod tests;
+mod text;
+mod time;
+mod viewer;
 
 use std::sync::Arc;
 
@@ -45,27 +46,27 @@ pub use crate::state::{HOME, Settings};
 
 /// All pages. `api` answers their calls.
 pub fn pages(api: Router, settings: Settings) -> Router {
-    let console = Arc::new(Console { api, templates: templates::load(), settings });
+    let console = Arc::new(Console { api, settings });
     Router::new()
         .route("/ui", get(handler(pages::overview::page)))
         .route("/ui/", get(|| async { Redirect::permanent(HOME) }))
         .route("/ui/find", get(pages::search::search))
         .route("/ui/messages", get(handler(pages::messages::list)))
         .route("/ui/messages.csv", get(export::messages))
-        .route("/ui/messages/{id}", get(handler(pages::messages::detail)))
+        .route("/ui/messages/{id}", get(handler(pages::message::page)))
         .route("/ui/timeline", get(handler(pages::timeline::page)))
         .route("/ui/dead-letters", get(handler(pages::dead_letters::page)))
-        .route("/ui/dead-letters/preview", get(handler(pages::dead_letters::preview)))
+        .route("/ui/dead-letters/preview", get(handler(pages::job_preview::page)))
         .route("/ui/dead-letters.csv", get(export::dead_letters))
         .route("/ui/services", get(handler(pages::services::list)))
-        .route("/ui/services/{name}", get(handler(pages::services::detail)))
+        .route("/ui/services/{name}", get(handler(pages::service::page)))
         .route("/ui/topics", get(handler(pages::topics::list)))
         .route("/ui/access", get(handler(pages::access::page)))
         .route("/ui/breakers", get(handler(pages::breakers::page)))
         .route("/ui/transactions", get(handler(pages::transactions::list)))
         .route("/ui/transactions/{id}", get(handler(pages::transactions::detail)))
         .route("/ui/sagas", get(handler(pages::sagas::list)))
-        .route("/ui/sagas/{id}", get(handler(pages::sagas::detail)))
+        .route("/ui/sagas/{id}", get(handler(pages::saga::page)))
         .route("/ui/schedules", get(handler(pages::schedules::list)))
         .route("/ui/schedules/{name}", get(handler(pages::schedules::detail)))
         .route("/ui/cluster", get(handler(pages::cluster::page)))
@@ -80,6 +81,6 @@ pub fn pages(api: Router, settings: Settings) -> Router {
         .route("/ui/session", get(handler(pages::session::page)))
         .route("/ui/sign-out", post(sign_in::sign_out))
         .route("/ui/assets/{name}", get(assets::serve))
-        .route("/ui/{*rest}", get(page::not_found))
+        .route("/ui/{*rest}", get(pages::problem::not_found))
         .with_state(console)
 }

@@ -3,16 +3,18 @@
 
 use std::sync::Arc;
 
+use askama::Template;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CACHE_CONTROL;
 use axum::response::{IntoResponse, Response};
+use hub_types::command;
 use hub_types::login::{CodeExchange, LoginEndpoint, LoginToken};
-use minijinja::{Value, context};
 
 use crate::api::Problem;
+use crate::link;
 use crate::page::{Page, render};
 use crate::query::Params;
 use crate::request::PageRequest;
@@ -27,6 +29,14 @@ pub(crate) struct Login {
     pub(crate) challenge: String,
     /// Where it listens on 127.0.0.1; `None` if it runs on another machine than the browser.
     pub(crate) port: Option<u16>,
+}
+
+#[derive(Template)]
+#[template(path = "login.html")]
+struct ConsentPage<'a> {
+    name: &'a str,
+    code: &'a str,
+    port: Option<u16>,
 }
 
 impl Login {
@@ -49,13 +59,8 @@ impl Login {
 
     /// The page that hands the code over. It needs a click, because anybody can send a person such a link.
     pub(crate) fn consent_page(&self, request: &PageRequest, name: &str, code: &str) -> Response {
-        let data = context! { name, code, port => self.port };
-        render(
-            request,
-            StatusCode::OK,
-            Value::UNDEFINED,
-            Page::plain("login.html", "Log in the command line", data),
-        )
+        let content = ConsentPage { name, code, port: self.port };
+        render(request, StatusCode::OK, None, Page::new("Log in the command line", &content))
     }
 }
 

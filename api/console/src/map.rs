@@ -6,11 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use dagre::graph::{Graph, GraphOptions};
 use dagre::layout::types::LabelPos;
 use dagre::{EdgeLabel, GraphLabel, LayoutOptions, NodeLabel, Point, RankDir};
-use hub_types::access::AccessMode;
-use serde::Serialize;
+use hub_types::stats::{FlowStats, ServiceStats, TrafficStats};
 
-use crate::filters::shorten;
-use crate::stats::{Flow, Service, Severity, Traffic};
+use crate::text::shorten;
 
 /// More than this cannot be read.
 const MAX_NODES: usize = 16;
@@ -29,49 +27,43 @@ const LABEL_HEIGHT: f64 = 18.0;
 const LOOP_WIDTH: f64 = 108.0;
 const LOOP_HEIGHT: f64 = 26.0;
 
-#[derive(Serialize)]
 pub(crate) struct ServiceMap<'a> {
-    width: f64,
-    height: f64,
-    nodes: Vec<Node<'a>>,
-    edges: Vec<Edge<'a>>,
+    pub(crate) width: f64,
+    pub(crate) height: f64,
+    pub(crate) nodes: Vec<Node<'a>>,
+    pub(crate) edges: Vec<Edge<'a>>,
     /// Each target whose failure is critical, with the services whose messages do not reach it.
-    failures: BTreeMap<&'a str, BTreeSet<&'a str>>,
+    pub(crate) failures: BTreeMap<&'a str, BTreeSet<&'a str>>,
 }
 
-#[derive(Serialize)]
-struct Node<'a> {
-    name: &'a str,
-    label: String,
-    mode: Option<&'a str>,
+pub(crate) struct Node<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) label: String,
+    pub(crate) mode: Option<&'a str>,
     /// `failing`, `paused`, `unpolled`, `errors`, `affected`, or empty.
-    state: &'static str,
-    traffic: &'a Traffic,
+    pub(crate) state: &'static str,
+    /// `None` if it has received nothing.
+    pub(crate) traffic: Option<&'a TrafficStats>,
     /// The centre.
-    x: f64,
-    y: f64,
-    width: f64,
-    height: f64,
+    pub(crate) x: f64,
+    pub(crate) y: f64,
+    pub(crate) width: f64,
+    pub(crate) height: f64,
 }
 
-#[derive(Serialize)]
-struct Edge<'a> {
-    sender: &'a str,
-    target: &'a str,
-    is_from_topic: bool,
-    severity: Option<Severity>,
-    denied: Option<AccessMode>,
-    traffic: &'a Traffic,
-    thickness: f64,
+pub(crate) struct Edge<'a> {
+    pub(crate) flow: &'a FlowStats,
+    pub(crate) is_from_topic: bool,
+    pub(crate) thickness: f64,
     /// For SVG.
-    path: String,
+    pub(crate) path: String,
     /// The centre of its label.
-    x: f64,
-    y: f64,
+    pub(crate) x: f64,
+    pub(crate) y: f64,
 }
 
 /// The map of as many of the first flows as fit; `None` without flows.
-pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<ServiceMap<'a>> {
+pub(crate) fn layout<'a>(flows: &'a [FlowStats], services: &'a [ServiceStats]) -> Option<ServiceMap<'a>> {
     let topics: BTreeSet<&str> = services
         .iter()
         .filter(|service| service.mode.as_deref() == Some("topic"))
@@ -79,7 +71,7 @@ pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<S
         .collect();
     let critical: BTreeSet<&str> = services
         .iter()
-        .filter(|service| service.severity == Some(Severity::Critical))
+        .filter(|service| service.severity.as_deref() == Some("critical"))
         .map(|service| service.name.as_str())
         .collect();
     let failures = failures(flows, &topics, &critical);
@@ -88,16 +80,16 @@ pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<S
     let fastest = shown.iter().map(|flow| flow.traffic.rate).reduce(f64::max)?.max(f64::EPSILON);
     let graph = arrange(&names, &shown);
 
-    let node = |service: &'a Service| {
-        let name = service.name.as_str();
+    let node = |name: &'a str| {
+        let service = services.iter().find(|service| service.name.as_str() == name);
         let place = graph.node(name)?;
         let state = if failures.contains_key(name) {
             "failing"
-        } else if service.paused {
+        } else if service.is_some_and(|service| service.paused) {
             "paused"
-        } else if service.unpolled_since.is_some() {
+        } else if service.is_some_and(|service| service.unpolled_since.is_some()) {
             "unpolled"
-        } else if flows.iter().any(|flow| flow.target == name && flow.severity.is_some()) {
+        } else if flows.iter().any(|flow| flow.target.as_str() == name && flow.severity.is_some()) {
             "errors"
         } else if failures.values().any(|senders| senders.contains(name)) {
             "affected"
@@ -107,9 +99,9 @@ pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<S
         Some(Node {
             name,
             label: shorten(name, MAX_LABEL_CHARS),
-            mode: service.mode.as_deref(),
+            mode: service.and_then(|service| service.mode.as_deref()),
             state,
-            traffic: &service.traffic,
+            traffic: service.map(|service| &service.traffic).filter(|traffic| traffic.accepted > 0),
             x: place.x?,
             y: place.y?,
             width: place.width,
@@ -117,7 +109,8 @@ pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<S
         })
     };
 
-    let edge = |Flow { sender, target, severity, denied, traffic }: &'a Flow| {
+    let edge = |flow: &'a FlowStats| {
+        let (sender, target) = (flow.sender.as_str(), flow.target.as_str());
         let (path, x, y) = if sender == target {
             self_loop(graph.node(sender)?)?
         } else {
@@ -126,33 +119,33 @@ pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<S
         };
 
         // The root keeps slow flows apart beside a fast one.
-        let thickness = (MAX_THICKNESS * (traffic.rate / fastest).sqrt()).max(1.5);
-        Some(Edge {
-            sender,
-            target,
-            is_from_topic: topics.contains(sender.as_str()),
-            severity: *severity,
-            denied: *denied,
-            traffic,
-            thickness,
-            path,
-            x,
-            y,
-        })
+        let thickness = (MAX_THICKNESS * (flow.traffic.rate / fastest).sqrt()).max(1.5);
+        Some(Edge { flow, is_from_topic: topics.contains(sender), thickness, path, x, y })
     };
 
     let size = graph.graph_label::<GraphLabel>()?;
     Some(ServiceMap {
         width: size.width,
         height: size.height,
-        nodes: services.iter().filter_map(node).collect(),
+        nodes: all_names(flows, services).into_iter().filter_map(node).collect(),
         edges: shown.into_iter().filter_map(edge).collect(),
         failures,
     })
 }
 
+/// A manager gets no figures of other teams' services, but the map needs a box at each end of an arrow.
+fn all_names<'a>(flows: &'a [FlowStats], services: &'a [ServiceStats]) -> Vec<&'a str> {
+    let mut names: Vec<&str> = services.iter().map(|service| service.name.as_str()).collect();
+    for flow in flows {
+        if !names.contains(&flow.sender.as_str()) {
+            names.push(flow.sender.as_str());
+        }
+    }
+    names
+}
+
 fn failures<'a>(
-    flows: &'a [Flow],
+    flows: &'a [FlowStats],
     topics: &BTreeSet<&str>,
     critical: &BTreeSet<&str>,
 ) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
@@ -179,7 +172,7 @@ fn failures<'a>(
 }
 
 /// The boxes and arrows that fit. They are sorted by name, so that the map stays in place when rates change.
-fn select(flows: &[Flow]) -> (BTreeSet<&str>, Vec<&Flow>) {
+fn select(flows: &[FlowStats]) -> (BTreeSet<&str>, Vec<&FlowStats>) {
     let mut names = BTreeSet::new();
     let mut shown = Vec::new();
     for flow in flows {
@@ -193,13 +186,13 @@ fn select(flows: &[Flow]) -> (BTreeSet<&str>, Vec<&Flow>) {
     (names, shown)
 }
 
-fn arrange(names: &BTreeSet<&str>, flows: &[&Flow]) -> Graph<NodeLabel, EdgeLabel> {
+fn arrange(names: &BTreeSet<&str>, flows: &[&FlowStats]) -> Graph<NodeLabel, EdgeLabel> {
     let mut graph = Graph::with_options(GraphOptions { directed: true, multigraph: true, compound: true });
     for name in names {
         let width = (CHAR_WIDTH * (name.len().min(MAX_LABEL_CHARS) + 3) as f64).max(MIN_NODE_WIDTH);
 
         // The room for a loop is also kept below, so that the box stays in the middle.
-        let has_loop = flows.iter().any(|flow| flow.sender == *name && flow.target == *name);
+        let has_loop = flows.iter().any(|flow| flow.sender.as_str() == *name && flow.target == flow.sender);
         let height = NODE_HEIGHT + if has_loop { 2.0 * LOOP_HEIGHT + LABEL_HEIGHT } else { 0.0 };
         graph.set_node(*name, Some(NodeLabel { width, height, ..NodeLabel::default() }));
     }
@@ -272,14 +265,20 @@ fn curve(points: &[Point]) -> Option<String> {
 mod tests {
     use rand::rngs::SmallRng;
     use rand::{RngExt as _, SeedableRng as _};
+    use serde_json::{from_value, json};
 
     use super::*;
+    use crate::tests::fixtures;
 
-    fn flow(sender: impl ToString, target: impl ToString, failing: bool) -> Flow {
-        let mut traffic = Traffic::default();
-        traffic.rate = 1.0;
-        let severity = failing.then_some(Severity::Critical);
-        Flow { sender: sender.to_string(), target: target.to_string(), severity, denied: None, traffic }
+    fn flow(sender: impl ToString, target: impl ToString, failing: bool) -> FlowStats {
+        let mut flow = fixtures::flow(&sender.to_string(), &target.to_string());
+        flow["traffic"]["rate"] = json!(1.0);
+        flow["severity"] = json!(failing.then_some("critical"));
+        from_value(flow).unwrap()
+    }
+
+    fn service(name: impl ToString, severity: Option<&str>) -> ServiceStats {
+        from_value(fixtures::service_stats(json!({"name": name.to_string(), "severity": severity}))).unwrap()
     }
 
     #[test]
@@ -299,23 +298,19 @@ mod tests {
     fn a_few_errors_are_no_outage() {
         let flows = [flow("shop", "stock", true)];
         let states = |severity| {
-            let services = [("shop", None), ("stock", Some(severity))].map(|(name, severity)| Service {
-                name: name.to_owned(),
-                severity,
-                ..Service::default()
-            });
+            let services = [service("shop", None), service("stock", Some(severity))];
             let map = layout(&flows, &services).unwrap();
             map.nodes.iter().map(|node| node.state).collect::<Vec<_>>()
         };
 
-        assert_eq!(states(Severity::Warning), ["", "errors"]);
-        assert_eq!(states(Severity::Critical), ["affected", "failing"]);
+        assert_eq!(states("warning"), ["", "errors"]);
+        assert_eq!(states("critical"), ["affected", "failing"]);
     }
 
     #[test]
     fn the_arrow_of_a_service_to_itself_lies_above_its_box() {
         let flows = [flow("shop", "shop", false)];
-        let services = [Service { name: "shop".to_owned(), ..Service::default() }];
+        let services = [service("shop", None)];
 
         let map = layout(&flows, &services).unwrap();
 
@@ -333,8 +328,7 @@ mod tests {
                 .collect();
             let flows: Vec<_> =
                 pairs.into_iter().map(|(sender, target)| flow(sender, target, false)).collect();
-            let services: Vec<_> =
-                (0..count).map(|number| Service { name: number.to_string(), ..Service::default() }).collect();
+            let services: Vec<_> = (0..count).map(|number| service(number, None)).collect();
             let map = layout(&flows, &services).unwrap();
             assert!(map.nodes.len() <= MAX_NODES && map.edges.len() == select(&flows).1.len(), "seed {seed}");
             assert!(map.edges.iter().all(|edge| !edge.path.contains("NaN")), "seed {seed}");

@@ -9,7 +9,7 @@ use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use crate::api::{ApiRequest, ApiResponse, Problem, call};
 use crate::cookies::{self, FormKey};
@@ -34,7 +34,6 @@ struct Inner {
 }
 
 impl PageRequest {
-    /// The request.
     pub(crate) fn new(console: &Arc<Console>, parts: &Parts) -> Self {
         let authority = parts.uri.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok());
         let host = authority.or_else(|| parts.headers.get(HOST).cloned());
@@ -57,7 +56,6 @@ impl PageRequest {
         }))
     }
 
-    /// What all pages share.
     pub(crate) fn console(&self) -> &Console {
         &self.0.console
     }
@@ -79,12 +77,10 @@ impl PageRequest {
         percent_decode_str(last).decode_utf8_lossy().into_owned()
     }
 
-    /// The query.
     pub(crate) fn query(&self) -> &Params {
         &self.0.query
     }
 
-    /// The request's headers.
     pub(crate) fn headers(&self) -> &HeaderMap {
         &self.0.headers
     }
@@ -151,30 +147,33 @@ impl PageRequest {
         Ok(())
     }
 
-    /// Reads from the API.
+    /// Reads from the API. The response counts for the page's tag.
     pub(crate) async fn get_response(&self, path: &str) -> Result<ApiResponse, Problem> {
         let response = self.call(ApiRequest::get(path)).await?;
         response.text.hash(&mut *self.0.etag_hasher.lock());
         Ok(response)
     }
 
-    /// Reads from the API.
-    pub(crate) async fn get(&self, path: &str) -> Result<Value, Problem> {
-        Ok(self.get_response(path).await?.body)
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Problem> {
+        self.get_response(path).await?.parse()
     }
 
-    /// Reads something that the page can do without: null if the person may not see it, or if it does not
+    /// Reads something that the page can do without: `None` if the person may not see it, or if it does not
     /// exist.
-    pub(crate) async fn get_optional(&self, path: &str) -> Result<Value, Problem> {
-        Ok(self.get_optional_response(path).await?.map(|response| response.body).unwrap_or_default())
+    pub(crate) async fn get_optional<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Problem> {
+        match self.get(path).await {
+            Err(problem) if matches!(problem.status.as_u16(), 403 | 404) => Ok(None),
+            view => view.map(Some),
+        }
     }
 
-    /// The same with the whole response.
-    pub(crate) async fn get_optional_response(&self, path: &str) -> Result<Option<ApiResponse>, Problem> {
-        match self.get_response(path).await {
-            Err(problem) if matches!(problem.status.as_u16(), 403 | 404) => Ok(None),
-            response => response.map(Some),
-        }
+    /// The same if the page needs it; otherwise `None`, without a call.
+    pub(crate) async fn get_if<T: DeserializeOwned>(
+        &self,
+        is_needed: bool,
+        path: &str,
+    ) -> Result<Option<T>, Problem> {
+        if is_needed { self.get_optional(path).await } else { Ok(None) }
     }
 
     /// Changes when anything that was read for the page does.

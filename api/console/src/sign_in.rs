@@ -2,36 +2,62 @@
 
 use std::sync::Arc;
 
+use askama::Template;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::header::{AUTHORIZATION, ORIGIN, REFRESH, SET_COOKIE};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
+use hub_types::command;
 use hub_types::login::START_PATH;
-use minijinja::value::Serde;
-use minijinja::{Value, context};
 
 use crate::action::redirect_target;
 use crate::api::{ApiRequest, Problem};
 use crate::cookies::FormKey;
-use crate::page::{Page, problem_page, render};
+use crate::page::{Page, render};
+use crate::pages::problem::problem_page;
 use crate::query::Params;
 use crate::request::PageRequest;
 use crate::state::{Console, HOME};
+use crate::{link, text};
 
 const SESSION: &str = "/api/v1/session";
+
+#[derive(Template)]
+#[template(path = "sign_in.html")]
+struct SignInPage<'a> {
+    form_key: &'a str,
+    sso_origin: Option<String>,
+    then: &'a str,
+    has_ended: bool,
+    problem: Option<&'a Problem>,
+    /// The query of a login that the command line has begun, or empty.
+    login: String,
+}
+
+impl<'a> SignInPage<'a> {
+    fn new(request: &'a PageRequest, then: &'a str, problem: Option<&'a Problem>) -> Self {
+        let (form_key, sso_origin) = (&request.form_key().text, request.console().sso_origin());
+        Self { form_key, sso_origin, then, has_ended: false, problem, login: String::new() }
+    }
+
+    fn respond(&self, request: &PageRequest) -> Response {
+        let status = self.problem.map_or(StatusCode::OK, |problem| problem.status);
+        render(request, status, None, Page::new("Sign in", self))
+    }
+}
 
 /// The page that asks for a token.
 pub(crate) async fn form(State(console): State<Arc<Console>>, parts: Parts) -> Response {
     let request = PageRequest::new(&console, &parts);
-    let then = request.query().get("then").unwrap_or(HOME).to_owned();
-    let ended = request.query().get("ended").is_some();
-    let mut response = page(&request, StatusCode::OK, context! { then, ended });
+    let then = request.query().get("then").unwrap_or(HOME);
+    let has_ended = request.query().get("ended").is_some();
+    let mut response = SignInPage { has_ended, ..SignInPage::new(&request, then, None) }.respond(&request);
 
     // The provider usually still knows the person. A page leads there, because browsers follow no redirect to
     // another site after a form.
-    if ended && request.can_renew_session() {
+    if has_ended && request.can_renew_session() {
         let start = format!("0; url={START_PATH}?{}", request.query().select(&["then"], &[]));
         response.headers_mut().extend(HeaderValue::try_from(start).ok().map(|start| (REFRESH, start)));
     }
@@ -39,7 +65,7 @@ pub(crate) async fn form(State(console): State<Arc<Console>>, parts: Parts) -> R
 }
 
 pub(crate) fn failure_page(request: &PageRequest, then: &str, problem: &Problem) -> Response {
-    page(request, problem.status, context! { then, problem => Serde(&problem.body) })
+    SignInPage::new(request, then, Some(problem)).respond(request)
 }
 
 /// The same after a sign-in at the provider. If the command line has begun that, another try ends there, too.
@@ -50,11 +76,7 @@ pub(crate) fn sso_failure_page(
     problem: &Problem,
 ) -> Response {
     let login = start.select(&["challenge", "port"], &[]);
-    page(request, problem.status, context! { then, login, problem => Serde(&problem.body) })
-}
-
-fn page(request: &PageRequest, status: StatusCode, data: Value) -> Response {
-    render(request, status, Value::UNDEFINED, Page::plain("sign_in.html", "Sign in", data))
+    SignInPage { login, ..SignInPage::new(request, then, Some(problem)) }.respond(request)
 }
 
 /// Puts the token into a cookie.

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::Router;
-use minijinja::Environment;
 
 use crate::sso::SingleSignOn;
 
@@ -25,9 +24,6 @@ pub struct Settings {
 pub(crate) struct Console {
     /// Answers the calls of the pages.
     pub(crate) api: Router,
-    /// Writes the pages.
-    pub(crate) templates: Environment<'static>,
-    /// The settings of the node.
     pub(crate) settings: Settings,
 }
 

@@ -1,5 +1,6 @@
 //! Pages over a small API of their own, without a node.
 
+pub(crate) mod fixtures;
 mod sagas;
 
 use std::collections::BTreeSet;
@@ -15,9 +16,8 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
+use self::fixtures::{AT, ID, attempt, group, message};
 use crate::{Settings, pages};
-
-const ID: &str = "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10";
 
 /// An API whose caller may do everything. It also responds to `path` with `body`.
 fn api(path: &str, body: Value) -> Router {
@@ -42,49 +42,20 @@ fn page(api: Router, path: &str) -> String {
     text(respond(api, Request::get(path).body(Body::empty()).unwrap()))
 }
 
-pub(crate) fn message(status: &str, reason: &str) -> Value {
-    json!({
-        "id": ID, "status": status, "sender_service": "shop", "target_service": "orders", "message_type": "a",
-        "content": {}, "priority": 4, "retry_count": 0, "created_at": "2026-11-23T08:00:00Z",
-        "waiting_for": {"reason": reason, "explanation": "it waits"},
-    })
-}
-
-/// A group of three dead letters.
-pub(crate) fn group(reason: &str, target_reason: Option<&str>) -> Value {
-    let filter = json!({
-        "service": "orders", "message_type": "order.created", "reason": reason, "error": "target answered",
-        "target_reason": target_reason.unwrap_or("none"),
-    });
-    json!({
-        "service": "orders", "message_type": "order.created", "reason": reason, "error_message": "target answered",
-        "target_reason": target_reason, "count": 3, "example": "1", "newest": "2026-11-23T08:55:00Z", "filter": filter,
-    })
-}
-
-/// A first attempt with this result.
-pub(crate) fn attempt(mut result: Value) -> Value {
-    result["number"] = json!(1);
-    result["node"] = json!(1);
-    result["started_at"] = json!("2026-11-23T08:00:00Z");
-    result["duration_ms"] = json!(5);
-    result
-}
-
 /// Posts a form with these fields.
 fn submit(api: Router, fields: &str) -> Response {
     let request = Request::post("/ui/act").header(COOKIE, "message-hub-form=k");
     respond(api, request.body(Body::from(format!("form=k&{fields}"))).unwrap())
 }
 
-/// Sends a form that calls `POST /messages`. The API answers with `status` and the key that it gets.
+/// Sends a form that calls `POST /messages`. The API answers with `status`. If it accepts the message, the id
+/// is the key that it gets.
 fn submit_form(status: StatusCode, key: &str) -> Response {
-    let key_of =
-        |headers: HeaderMap| headers.get("idempotency-key").map(|key| key.to_str().unwrap().to_owned());
-    let api = api("/api/v1/other", Value::Null).route(
-        "/api/v1/messages",
-        post(move |headers: HeaderMap| async move { (status, Json(json!({"id": key_of(headers)}))) }),
-    );
+    let send = move |headers: HeaderMap| async move {
+        let accepted = json!({"id": headers["idempotency-key"].to_str().unwrap(), "status": "pending", "created_at": AT});
+        (status, Json(if status.is_success() { accepted } else { fixtures::problem(json!({})) }))
+    };
+    let api = api("/api/v1/other", Value::Null).route("/api/v1/messages", post(send));
     submit(api, &format!("key={key}&path=/api/v1/messages&body={{}}&then=/ui/messages/{{id}}"))
 }
 
@@ -102,8 +73,8 @@ fn every_correction_replaces_its_dead_letter() {
 
 #[test]
 fn a_form_that_is_sent_twice_has_the_same_key() {
-    let done = submit_form(StatusCode::ACCEPTED, "once");
-    assert_eq!(done.headers()[LOCATION], "/ui/messages/once?");
+    let done = submit_form(StatusCode::ACCEPTED, ID);
+    assert_eq!(done.headers()[LOCATION], format!("/ui/messages/{ID}?"));
     let unknown = text(submit_form(StatusCode::GATEWAY_TIMEOUT, "once"));
     assert!(unknown.contains(r#"name="key" value="once""#) && unknown.contains(">Try again<"), "{unknown}");
     assert!(!text(submit_form(StatusCode::UNPROCESSABLE_ENTITY, "once")).contains(">Try again<"));
@@ -138,7 +109,8 @@ fn a_page_that_does_not_exist_has_the_menu_and_a_way_out() {
 /// An API whose caller has a token of these scopes. It refuses every other call.
 fn api_with_scopes(service: Option<&str>, scopes: &[&str]) -> Router {
     let session = json!({"subject": "ada", "service": service, "needs_token": true, "scopes": scopes});
-    let problem = json!({"title": "Scope missing", "detail": "the token needs another scope"});
+    let problem =
+        fixtures::problem(json!({"title": "Scope missing", "detail": "the token needs another scope"}));
     let refusal = move || async move { (StatusCode::FORBIDDEN, Json(problem)) };
     Router::new().route("/api/v1/session", get(move || async move { Json(session) })).fallback(refusal)
 }
@@ -184,18 +156,21 @@ fn the_first_page_is_one_that_the_token_opens() {
     }
     // The token opens no page at all, so the overview says what it lacks.
     assert_eq!(first(api_with_scopes(Some("ada"), &["messages:receive"])).status(), StatusCode::FORBIDDEN);
-    let overview = json!({"findings": [], "services": 1});
+    let overview = fixtures::overview(&[]);
     assert_eq!(first(api("/api/v1/overview", overview)).status(), StatusCode::OK);
 }
 
 #[test]
 fn the_overview_links_only_what_the_token_opens() {
-    let finding = |kind: &str| json!({"kind": kind, "severity": "warning", "explanation": kind});
+    let finding =
+        |kind: &str| json!({"kind": kind, "severity": "warning", "explanation": kind, "messages": 0});
     let findings = [finding("transactions_stuck"), finding("node_away")];
-    let overview = json!({"findings": findings, "findings_total": 2, "services": 1, "messages": {"open": 3}});
+    let mut overview = fixtures::overview(&findings);
+    overview["messages"] =
+        json!({"open": 3, "in_flight": 0, "dead_letters": 0, "accepted_total": 3, "delivered_total": 0});
     let api = api_with_scopes(None, &["services:read"])
         .route("/api/v1/overview", get(move || async move { Json(overview) }));
-    let text = page(api, "/ui").replace("&#x2f;", "/");
+    let text = page(api, "/ui");
     let (content, _) = text.split_once("<main").unwrap().1.split_once("</main>").unwrap();
     let links: Vec<&str> =
         content.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
@@ -209,9 +184,9 @@ fn the_overview_links_only_what_the_token_opens() {
 #[test]
 fn transactions_of_a_restored_cluster_cannot_be_resumed_before_it() {
     let shown = |cluster: Value| {
-        let list = json!({"items": [], "pause": {"by": "restore"}});
+        let list = json!({"items": [], "pause": {"by": "restore", "since": AT}});
         let api = api("/api/v1/transactions", list)
-            .route("/api/v1/cluster", get(move || async move { Json(cluster) }));
+            .route("/api/v1/cluster", get(move || async move { Json(fixtures::cluster(cluster)) }));
         let text = page(api, "/ui/transactions");
         ["Resume transactions", "resumed the cluster"].map(|label| text.contains(&format!(">{label}<")))
     };
@@ -222,7 +197,8 @@ fn transactions_of_a_restored_cluster_cannot_be_resumed_before_it() {
 #[test]
 fn paused_transactions_say_who_paused_them() {
     let list = json!({"items": [], "pause": {"by": "bob", "since": "2026-11-23T08:55:00Z"}});
-    let api = api("/api/v1/transactions", list).route("/api/v1/cluster", get(|| async { Json(json!({})) }));
+    let api = api("/api/v1/transactions", list)
+        .route("/api/v1/cluster", get(|| async { Json(fixtures::cluster(json!({}))) }));
     let text = page(api, "/ui/transactions");
     assert!(text.contains("All transactions are paused, by bob, since "), "{text}");
 }
@@ -231,8 +207,8 @@ fn paused_transactions_say_who_paused_them() {
 fn after_a_recovery_the_participants_of_transactions_start_first() {
     for by in ["recovery", "restore"] {
         let list = json!({"items": [], "pause": {"by": by, "since": "2026-11-23T08:55:00Z"}});
-        let api =
-            api("/api/v1/transactions", list).route("/api/v1/cluster", get(|| async { Json(json!({})) }));
+        let api = api("/api/v1/transactions", list)
+            .route("/api/v1/cluster", get(|| async { Json(fixtures::cluster(json!({}))) }));
         let text = page(api, "/ui/transactions");
         let expected =
             format!("Transactions are paused after a {by}. Start their participants, then resume.");
@@ -256,7 +232,7 @@ fn letters_that_a_service_refused_for_good_are_sent_again_only_after_a_warning()
 fn a_list_keeps_its_time() {
     let list = json!({"items": [message("pending", "turn")], "next_cursor": "c"});
     let text = page(api("/api/v1/messages", list), "/ui/messages?since=1h");
-    assert!(text.contains("?since=1h&amp;cursor=c\"") && text.contains("messages.csv?since=1h\""), "{text}");
+    assert!(text.contains("?since=1h&#38;cursor=c\"") && text.contains("messages.csv?since=1h\""), "{text}");
 }
 
 #[test]
@@ -270,10 +246,9 @@ fn a_service_that_may_not_be_seen_is_not_called_unregistered() {
 
 #[test]
 fn a_service_that_the_hub_has_paused_can_be_tested() {
-    let service = json!({
-        "service": "orders", "status": "passing", "paused": true, "pause": {"reason": "gone", "by": "a"},
-        "instances": [{"id": "a", "url": "http://orders.test", "health": "passing"}],
-    });
+    let service = fixtures::service(json!({
+        "paused": true, "pause": {"reason": "gone", "by": "a", "since": AT}, "instances": [fixtures::instance("a")],
+    }));
     let mut refused = message("retrying", "service_resume");
     refused["attempts"] = json!([attempt(json!({"outcome": "rejected", "http_status": 410}))]);
     let list = json!({"items": [refused.clone()]});
@@ -289,7 +264,7 @@ fn a_service_that_the_hub_has_paused_can_be_tested() {
 fn a_service_shows_why_its_circuit_breaker_changed() {
     let event = |minute: u32, from: &str, to: &str, why: &str| {
         let at = format!("2026-11-23T08:{minute}:00Z");
-        json!({"at": at, "from": from, "to": to, "why": why})
+        json!({"at": at, "from": from, "to": to, "why": why, "epoch": 1, "by": "cluster"})
     };
     let mut opened = event(10, "closed", "open", "votes");
     opened["unhealthy"] = json!(2);
@@ -320,7 +295,7 @@ fn a_service_shows_why_its_circuit_breaker_changed() {
 #[test]
 fn a_message_offers_what_the_hub_allows() {
     let of = |message: Value, mode: &str| {
-        let breaker = json!({"mode": mode, "actor": "bob"});
+        let breaker = fixtures::breaker(json!({"mode": mode, "actor": "bob"}));
         let api = api(&format!("/api/v1/messages/{ID}"), message)
             .route("/api/v1/circuit-breakers/orders", get(move || async move { Json(breaker) }));
         let text = page(api, &format!("/ui/messages/{ID}"));
@@ -352,12 +327,13 @@ fn an_administrator_decides_about_a_message_whose_transaction_may_be_lost() {
 #[test]
 fn the_checks_of_every_node_are_shown() {
     let check = |status: &str, detail: &str| json!({"status": status, "detail": detail});
-    let cluster = json!({"groups": {"control": {"committed_index": 0}}, "nodes": [
-        {"id": 1, "live": true, "troubles": {"disk": check("degraded", "1 GiB free")}},
-        {"id": 2, "live": true, "troubles": {"disk": check("failing", "2 MiB free")}},
-        {"id": 3, "live": true, "troubles": {}},
-        {"id": 4, "live": false, "troubles": {"clock": check("degraded", "an hour ahead")}},
-    ]});
+    let nodes = [
+        json!({"id": 1, "live": true, "troubles": {"disk": check("degraded", "1 GiB free")}}),
+        json!({"id": 2, "live": true, "troubles": {"disk": check("failing", "2 MiB free")}}),
+        json!({"id": 3, "live": true, "troubles": {}}),
+        json!({"id": 4, "live": false, "troubles": {"clock": check("degraded", "an hour ahead")}}),
+    ];
+    let cluster = fixtures::cluster(json!({"nodes": nodes.map(fixtures::node)}));
     let text = page(api("/api/v1/cluster", cluster), "/ui/cluster");
     let checks: Vec<&str> = text.split("<h2>Node ").skip(1).collect();
     let expected = ["1 GiB free", "2 MiB free", "All its checks pass.", "It is down"];
@@ -420,7 +396,7 @@ fn a_group_that_was_not_counted_to_its_end_says_so() {
 fn the_buttons_and_the_link_of_a_group_name_its_type_and_the_reason_of_the_target() {
     let groups = json!({"items": [group("rejected", Some("no handler"))], "complete": true});
 
-    let text = page(api("/api/v1/dead-letters/groups", groups), "/ui/services/orders").replace("&#x27;", "'");
+    let text = page(api("/api/v1/dead-letters/groups", groups), "/ui/services/orders").replace("&#39;", "'");
 
     let command = "dead-letters discard --service orders --type order.created --dead-reason rejected --exact-error \
                    'target answered' --target-reason 'no handler' --before ";
@@ -431,14 +407,8 @@ fn the_buttons_and_the_link_of_a_group_name_its_type_and_the_reason_of_the_targe
 
 /// The page of `orders`, whose statistics have this field.
 fn service_page_with(field: &str, value: Value, service: Option<Value>) -> String {
-    let traffic = json!({"accepted": 1, "delivered": 0, "failed": 0, "rate": 0.002});
-    let mut own = json!({"name": "orders", "paused": false, "traffic": traffic});
-    own[field] = value;
-    let stats = json!({
-        "coverage": {"start": "2026-11-23T08:50:00Z", "end": "2026-11-23T08:59:00Z", "nodes": []},
-        "traffic": traffic, "series": [], "flows_total": 1, "services": [own],
-        "flows": [{"sender": "orders", "target": "orders", "traffic": traffic}],
-    });
+    let own = fixtures::service_stats(json!({field: value}));
+    let stats = fixtures::stats(json!({"services": [own], "flows": [fixtures::flow("orders", "orders")]}));
 
     let mut api = api("/api/v1/stats", stats);
     if let Some(service) = service {
@@ -449,7 +419,7 @@ fn service_page_with(field: &str, value: Value, service: Option<Value>) -> Strin
 
 #[test]
 fn a_service_says_since_when_nobody_has_polled_and_has_its_buttons_first() {
-    let service = json!({"delivery": {"mode": "pull"}, "instances": []});
+    let service = fixtures::service(json!({"delivery": {"mode": "pull"}}));
 
     let text = service_page_with("unpolled_since", json!("2026-11-23T08:55:00Z"), Some(service));
 
@@ -472,8 +442,8 @@ fn a_topic_shows_how_far_a_backfill_has_got() {
         "job": 7, "since": "2026-11-23T08:55:00Z", "status": "running", "matched": 2_000, "done": 1_200, "skipped": 5,
         "failed": 0, "holds_new_copies": true,
     });
-    let topics =
-        json!({"items": [{"name": "news", "subscriptions": [{"service": "mail", "backfill": backfill}]}]});
+    let subscription = json!({"service": "mail", "message_types": [], "metadata": {}, "backfill": backfill});
+    let topics = json!({"items": [{"name": "news", "paused": false, "created_at": AT, "subscriptions": [subscription]}]});
 
     let text = page(api("/api/v1/topics", topics), "/ui/topics");
 
@@ -483,31 +453,53 @@ fn a_topic_shows_how_far_a_backfill_has_got() {
 }
 
 #[test]
-fn templates_call_only_commands_that_exist() {
-    let templates = crate::templates::load();
-    let mut names = BTreeSet::new();
-    for (_, template) in templates.templates() {
-        names.extend(
-            template.source().split("cli.").skip(1).map(|rest| rest.split('(').next().unwrap().to_owned()),
-        );
+fn a_search_that_has_found_nothing_goes_on_until_it_is_stopped() {
+    let nothing = json!({"items": [], "searched_to": "2026-11-23T08:55:00Z", "next_cursor": "c"});
+    for list in ["messages", "sagas"] {
+        let show = |query: &str| {
+            page(api(&format!("/api/v1/{list}"), nothing.clone()), &format!("/ui/{list}{query}"))
+        };
+
+        let going_on = show("");
+        assert!(going_on.contains("http-equiv=\"refresh\"") && going_on.contains("08:55:00"), "{going_on}");
+
+        let stopped = show("?stop=1");
+        assert!(!stopped.contains("http-equiv") && stopped.contains("Keep searching"), "{stopped}");
     }
-    assert!(names.len() > 20, "{names:?}");
-    names.retain(|name| hub_types::command::PATTERNS.iter().all(|(known, _)| known != name));
-    assert!(names.is_empty(), "{names:?}");
+}
+
+#[test]
+fn a_response_without_a_field_of_its_view_is_an_error_and_no_empty_cell() {
+    let mut item = message("pending", "turn");
+    item.as_object_mut().unwrap().remove("message_type");
+
+    let text = page(api("/api/v1/messages", json!({"items": [item]})), "/ui/messages");
+
+    assert!(text.contains("The answer cannot be read") && text.contains("message_type"), "{text}");
+}
+
+#[test]
+fn metadata_stays_as_it_was_written() {
+    let metadata = r#"{"z":12345678901234567890123,"a":1.10}"#;
+    let service = fixtures::service(json!({"metadata": "X", "owners": {"metadata": "operator"}}));
+    let body = service.to_string().replace(r#""X""#, metadata);
+    let api =
+        api("/api/v1/other", Value::Null).route("/api/v1/services/orders", get(move || async move { body }));
+
+    let text = page(api, "/ui/services/orders");
+
+    assert!(text.contains(&metadata.replace('"', "&#34;")), "{text}");
 }
 
 #[test]
 fn a_filter_that_a_page_does_not_have_is_refused_and_not_ignored() {
     for (address, cause) in [
-        ("/ui/dead-letters?target_service=orders", "no parameter &quot;target_service&quot;"),
+        ("/ui/dead-letters?target_service=orders", "no parameter &#34;target_service&#34;"),
         ("/ui/dead-letters?service=orders&service=mail", "service more than once"),
-        ("/ui/dead-letters.csv?status=held", "no parameter &quot;status&quot;"),
-        (
-            "/ui/dead-letters/preview?action=discard&correlation_id=7",
-            "no parameter &quot;correlation_id&quot;",
-        ),
+        ("/ui/dead-letters.csv?status=held", "no parameter &#34;status&#34;"),
+        ("/ui/dead-letters/preview?action=discard&correlation_id=7", "no parameter &#34;correlation_id&#34;"),
         ("/ui/messages?since=2h", "must be 1h, 1d or 7d"),
-        ("/ui/sagas?since=1h", "no parameter &quot;since&quot;"),
+        ("/ui/sagas?since=1h", "no parameter &#34;since&#34;"),
     ] {
         let text = page(api("/api/v1/other", Value::Null), address);
         assert!(text.contains("This filter cannot be used") && text.contains(cause), "{address}: {text}");
@@ -537,7 +529,7 @@ fn the_job_of_a_preview_has_the_filter_of_the_page_and_ends_where_the_count_did(
     let dry_run = |Json(body): Json<Value>| async move {
         let filter = json!({"service": "orders", "sender": "shop", "tenant": "acme", "died_after": "2026-11-23T08:55:00Z"});
         assert_eq!(body, json!({"action": "discard", "filter": filter, "dry_run": true}));
-        Json(json!({"matched": 200, "newest": [], "excluded": [], "cutoff": "2026-11-23T09:00:00Z"}))
+        Json(fixtures::job_preview(json!({"matched": 200})))
     };
     let api = api("/api/v1/other", Value::Null).route("/api/v1/dead-letters/jobs", post(dry_run));
 
@@ -545,17 +537,17 @@ fn the_job_of_a_preview_has_the_filter_of_the_page_and_ends_where_the_count_did(
     let text = page(api, &format!("/ui/dead-letters/preview?{query}"));
 
     assert!(text.contains(">Discard 200 dead letters<"), "{text}");
-    let options = "--service orders --sender shop --tenant acme --after 2026-11-23T08:55:00Z --before 2026-11-23T09:00:00Z";
+    let options = "--service orders --sender shop --tenant acme --after 2026-11-23T08:55:00Z --before 2026-11-23T09:00:00.000Z";
     assert!(text.contains(options), "{text}");
 }
 
 #[test]
 fn the_preview_of_a_replay_counts_what_would_be_out_of_order_and_offers_both_choices() {
-    let preview = json!({"matched": 5, "out_of_order": 2, "newest": [], "cutoff": "2026-11-23T09:00:00Z"});
+    let preview = fixtures::job_preview(json!({"matched": 5, "out_of_order": 2}));
     let api = api("/api/v1/other", Value::Null)
         .route("/api/v1/dead-letters/jobs", post(|| async { Json(preview) }));
 
-    let text = page(api, "/ui/dead-letters/preview?action=replay").replace("&quot;", "'");
+    let text = page(api, "/ui/dead-letters/preview?action=replay").replace("&#34;", "'");
 
     assert!(text.contains("2 of them would arrive after") && !text.contains(">Replay 5 dead"), "{text}");
     for choice in ["send", "skip"] {
@@ -567,7 +559,9 @@ fn the_preview_of_a_replay_counts_what_would_be_out_of_order_and_offers_both_cho
 
 #[test]
 fn a_replay_that_would_be_out_of_order_asks_for_a_choice() {
-    let refuse = || async { (StatusCode::CONFLICT, Json(json!({"code": "HUB-1216", "message_id": ID}))) };
+    let refuse = || async {
+        (StatusCode::CONFLICT, Json(fixtures::problem(json!({"code": "HUB-1216", "message_id": ID}))))
+    };
     let api = api("/api/v1/other", Value::Null).fallback(refuse);
 
     let job = text(submit(api.clone(), "path=/api/v1/dead-letters/jobs&id=1&text:action=replay"));
@@ -584,7 +578,7 @@ fn a_replay_that_would_be_out_of_order_asks_for_a_choice() {
 fn the_valid_token_of_a_proxy_counts_when_the_session_has_ended() {
     let session = |headers: HeaderMap| async move {
         let is_valid = headers["authorization"] == "Bearer valid";
-        (if is_valid { StatusCode::OK } else { StatusCode::UNAUTHORIZED }, Json(json!({"subject": "ada"})))
+        (if is_valid { StatusCode::OK } else { StatusCode::UNAUTHORIZED }, Json(fixtures::session(json!({}))))
     };
     let request =
         Request::get("/ui/session").header(COOKIE, "session=ended").header("authorization", "Bearer valid");
@@ -610,9 +604,12 @@ fn a_form_after_the_end_of_its_session_leads_back_to_its_page_which_says_that_no
 
 #[test]
 fn a_service_whose_key_a_dead_letter_blocks_has_a_banner() {
-    let keys = json!({"items": [{"ordering_key": "order-7", "cause": "dead_letter", "head": ID}]});
+    let key = json!({
+        "ordering_key": "order-7", "cause": "dead_letter", "head": ID, "since": AT, "waiting": 1, "action": "replay",
+    });
+    let keys = json!({"items": [key], "more": false});
     let api = api("/api/v1/services/orders/blocked-keys", keys)
-        .route("/api/v1/services/orders/backlog", get(|| async { Json(json!({"depth": 2})) }));
+        .route("/api/v1/services/orders/backlog", get(|| async { Json(fixtures::backlog(2)) }));
 
     let text = page(api, "/ui/services/orders");
 

@@ -198,8 +198,7 @@ fn correction_form_body(page: &str) -> Option<String> {
     let (_, field) = form.split_once("<textarea")?;
     let (content, _) = field.split_once('>')?.1.split_once("</textarea>")?;
     let body = format!(r#"{},"content":{content}}}"#, body.strip_suffix('}')?);
-    let entities =
-        [("&quot;", "\""), ("&#x27;", "'"), ("&#x2f;", "/"), ("&lt;", "<"), ("&gt;", ">"), ("&amp;", "&")];
+    let entities = [("&#34;", "\""), ("&#39;", "'"), ("&#60;", "<"), ("&#62;", ">"), ("&#38;", "&")];
     Some(entities.into_iter().fold(body, |text, (entity, character)| text.replace(entity, character)))
 }
 

@@ -9,8 +9,8 @@ use crate::shell::quote;
 
 macro_rules! commands {
     ($($(#[$attribute:meta])* $name:ident($($value:ident),*) = $pattern:literal;)+) => {
-        /// The name and the pattern of each command; see [`render`].
-        pub const PATTERNS: &[(&str, &str)] = &[$((stringify!($name), $pattern)),+];
+        /// The pattern of each command; see [`render`].
+        pub const PATTERNS: &[&str] = &[$($pattern),+];
 
         $(
             #[doc = concat!("`message-hub ", $pattern, "`")]

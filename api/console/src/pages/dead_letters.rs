@@ -1,23 +1,29 @@
-//! Messages that the hub gave up on: by service, type and cause, and the preview of a job for all that match.
+//! Messages that the hub gave up on: the jobs for them, their groups by service, type and cause, and the
+//! newest ones.
 
-use axum::http::{HeaderMap, Method, StatusCode};
+use askama::Template;
+use axum::http::Method;
 use futures::future::try_join;
 use hub_types::command;
+use hub_types::dead_letter::DeadLetterGroups;
+use hub_types::job::{JobPage, JobView};
+use hub_types::message::MessagePage;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
-use minijinja::context;
-use minijinja::value::Serde;
-use serde_json::{Map, Value as Json, json};
 
-use super::{Translated, list as listed};
-use crate::api::{ApiRequest, Problem};
-use crate::bulk;
+use crate::api::Problem;
+use crate::button::Button;
+use crate::list::{List, Translated};
 use crate::page::Page;
+use crate::parts::dead_letters::{self, GroupTable};
+use crate::parts::jobs;
 use crate::query::Params;
 use crate::request::PageRequest;
+use crate::viewer::{Viewer, is_by_manager};
+use crate::{random, text, time};
 
-const JOBS: &str = "/api/v1/dead-letters/jobs";
+pub(super) const JOBS: &str = "/api/v1/dead-letters/jobs";
 
 /// The parameters of the API that the page offers, besides [`times`].
 pub(crate) const FILTER: [&str; 8] = [
@@ -29,19 +35,6 @@ pub(crate) const FILTER: [&str; 8] = [
     "reason",
     "error",
     "target_reason",
-];
-
-/// The conditions that a job can take.
-const JOB_FILTER: [&str; 9] = [
-    "service",
-    "sender_service",
-    "message_type",
-    "tenant",
-    "reason",
-    "error",
-    "target_reason",
-    "died_after",
-    "died_before",
 ];
 
 /// The time range. Without the page's script, a browser sends its times without a zone, and means UTC.
@@ -57,72 +50,64 @@ pub(crate) fn times(query: &Params) -> [Translated; 2] {
     })
 }
 
-/// Groups, jobs and the newest messages.
-pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
+#[derive(Template)]
+#[template(path = "dead_letters.html")]
+struct DeadLetterList<'a> {
+    me: &'a Viewer,
+    list: &'a List,
+    letters: MessagePage<'a>,
+    groups: Option<GroupTable<'a>>,
+    jobs: Vec<JobView>,
+    times: [Translated; 2],
+}
+
+pub(crate) async fn page(request: PageRequest, me: Viewer) -> Result<Page, Problem> {
     let query = request.query();
     let times = times(query);
-    let (page, _) =
-        listed(&request, ("dead_letters.html", "Dead letters"), "/api/v1/dead-letters", &FILTER, &times)
-            .await?;
+    let (list, letters) = List::read(&request, "/api/v1/dead-letters", &FILTER, &times).await?;
 
     // Groups and the command know only the service, so they would show more than the filter asks for.
-    let is_narrower = FILTER.iter().any(|name| *name != "service" && query.get(name).is_some())
+    let is_narrower = FILTER.iter().any(|name| *name != "service" && list.has(name))
         || times.iter().any(|time| time.value.is_some());
-    let groups = async {
-        if is_narrower {
-            Ok(Json::Null)
-        } else {
-            bulk::groups(&request, &query.select(&["service"], &[])).await
-        }
-    };
-    let (groups, jobs) = try_join(groups, request.get_optional(JOBS)).await?;
+    let groups_path = format!("/api/v1/dead-letters/groups?{}", query.select(&["service"], &[]));
+    let groups = request.get_if::<DeadLetterGroups>(!is_narrower, &groups_path);
+    let (groups, jobs) = try_join(groups, request.get_optional::<JobPage>(JOBS)).await?;
 
-    let [died_after, died_before] = times.map(|time| time.value);
-    let data = context! {
-        groups => Serde(groups),
-        jobs => Serde(jobs),
-        died_after,
-        died_before,
-        ..page.data
+    let content = DeadLetterList {
+        me: &me,
+        list: &list,
+        letters,
+        groups: GroupTable::new(&me, groups.as_ref(), None),
+        jobs: jobs.map(|jobs| jobs.items).unwrap_or_default(),
+        times,
     };
-    let command = if is_narrower { String::new() } else { command::dead_letters_list(query.text("service")) };
-    Ok(Page { data, command, ..page })
+    let command = (!is_narrower).then(|| command::dead_letters_list(list.asked("service")));
+    Ok(Page::new("Dead letters", &content).api_path(&list.api_path).command(command))
 }
 
-/// Counts the dead letters that match, and offers the job that takes exactly these.
-pub(crate) async fn preview(request: PageRequest) -> Result<Page, Problem> {
-    request.require_filters(&[JOB_FILTER.as_slice(), &["action"]].concat())?;
-    let query = request.query();
-    let (action, title) = match query.get("action") {
-        Some(action @ "replay") => (action, "Replay all that match"),
-        Some(action @ "discard") => (action, "Discard all that match"),
-        _ => {
-            let detail = "`action` must be replay or discard";
-            return Err(Problem::new(StatusCode::BAD_REQUEST, "There is no such action", detail));
-        }
-    };
+impl DeadLetterList<'_> {
+    /// The label, the name and the value of each field for a time. A browser takes no zone in the value.
+    fn time_fields(&self) -> impl Iterator<Item = (&str, &str, String)> {
+        ["Died from", "Died before"].into_iter().zip(&self.times).map(|(label, time)| {
+            let value = time.value.as_deref().unwrap_or_default();
+            (label, time.name, value.chars().take("2026-11-23T08:55:00".len()).collect())
+        })
+    }
 
-    let mut filter = job_filter(query);
-    let body = json!({"action": action, "filter": filter, "dry_run": true}).to_string();
-    let dry_run =
-        ApiRequest { method: Method::POST, path: JOBS, body: Some(body), headers: HeaderMap::new() };
-    let preview = request.call(dry_run).await?.body;
+    fn may_start_job(&self) -> bool {
+        dead_letters::may_start_job(self.me, self.list.has("service").then(|| self.list.asked("service")))
+    }
 
-    // The job must not take what dies while the person reads the page.
-    filter.insert("died_before".to_owned(), preview["cutoff"].clone());
-    let data = context! {
-        action,
-        filter => Serde(filter),
-        preview => Serde(preview),
-        selection => query.select(&JOB_FILTER, &[]),
-    };
-    Ok(Page::plain("dead_letters_preview.html", title, data))
-}
+    fn is_choosable(&self) -> bool {
+        self.letters.items.iter().any(|message| dead_letters::may_choose(self.me, message))
+    }
 
-/// The page's filter as a job takes it.
-fn job_filter(query: &Params) -> Map<String, Json> {
-    let field = |name| if name == "sender_service" { "sender" } else { name };
-    let texts = FILTER.into_iter().map(|name| (field(name), query.get(name).map(str::to_owned)));
-    let all = texts.chain(times(query).map(|time| (time.api_name, time.value)));
-    all.filter_map(|(name, value)| Some((name.to_owned(), value?.into()))).collect()
+    fn stop_button(&self, job: &JobView, row: &usize) -> Button<'_> {
+        Button::new(self.me, format!("stop-{row}"), "Stop")
+            .allowed(is_by_manager(&job.started_by) || self.me.has("messages:admin"))
+            .call(Method::DELETE, format!("/dead-letters/jobs/{}", job.id))
+            .command(command::dead_letters_stop_job(job.id))
+            .then("/ui/dead-letters")
+            .done("stopped")
+    }
 }

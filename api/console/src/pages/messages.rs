@@ -1,22 +1,19 @@
-//! Find messages, and see what became of one.
+//! Finds messages.
 
+use askama::Template;
 use axum::http::StatusCode;
-use futures::try_join;
 use hub_types::command;
-use hub_types::message::{AttemptView, MessageView};
+use hub_types::message::MessagePage;
 use jiff::{SignedDuration, Timestamp};
-use minijinja::context;
-use minijinja::value::Serde;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::Value as Json;
 
-use super::{Translated, list as listed};
-use crate::advice::advise;
 use crate::api::Problem;
-use crate::correction::correction;
+use crate::list::{List, Translated};
 use crate::page::Page;
+use crate::parts::messages;
 use crate::query::Params;
 use crate::request::PageRequest;
+use crate::viewer::Viewer;
+use crate::{html, link};
 
 /// The parameters of the API that the page offers.
 pub(crate) const FILTER: [&str; 8] = [
@@ -30,20 +27,43 @@ pub(crate) const FILTER: [&str; 8] = [
     "history",
 ];
 
-/// The list.
-pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
-    let since = [since(request.query())?];
-    let (page, _) =
-        listed(&request, ("messages.html", "Messages"), "/api/v1/messages", &FILTER, &since).await?;
+const STATUSES: [&str; 9] = [
+    "pending",
+    "delivering",
+    "retrying",
+    "delivered",
+    "dead_letter",
+    "held",
+    "cancelled",
+    "expired",
+    "discarded",
+];
+
+const AGES: [(&str, &str); 3] =
+    [("1h", "in the last hour"), ("1d", "in the last day"), ("7d", "in the last week")];
+
+#[derive(Template)]
+#[template(path = "messages.html")]
+struct MessageList<'a> {
+    me: &'a Viewer,
+    list: &'a List,
+    found: MessagePage<'a>,
+}
+
+pub(crate) async fn list(request: PageRequest, me: Viewer) -> Result<Page, Problem> {
+    let (list, found) = List::read(&request, "/api/v1/messages", &FILTER, &[since(request.query())?]).await?;
+
     let [status, target, sender, tenant, message_type, correlation_id, key, history] =
-        FILTER.map(|name| request.query().text(name));
-    let age = request.query().text("since");
+        FILTER.map(|name| list.asked(name));
+    let age = list.asked("since");
     let mut command =
         command::messages_list(status, target, sender, tenant, message_type, correlation_id, key, age);
     if history == "true" {
         command.push_str(" --history");
     }
-    Ok(Page { command, ..page })
+    Ok(Page::new("Messages", &MessageList { me: &me, list: &list, found })
+        .api_path(&list.api_path)
+        .command(command))
 }
 
 /// The time that `since=1h` means.
@@ -62,59 +82,4 @@ pub(crate) fn since(query: &Params) -> Result<Translated, Problem> {
     let time = hours.and_then(|hours| Timestamp::now().checked_sub(SignedDuration::from_hours(hours)).ok());
     let value = time.map(|time| time.strftime("%Y-%m-%dT%H:%M:00Z").to_string());
     Ok(Translated { name: "since", api_name: "created_after", value })
-}
-
-/// One message.
-pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
-    let id = request.last_segment();
-    let api_path = format!("/api/v1/messages/{}", path_segment(&id));
-    let response = request.get_response(&api_path).await?;
-    let message: MessageView<'_> = response.parse()?;
-    let correction = correction(&message).map_err(|error| Problem::unreadable(&error))?;
-
-    let target = &message.target_service;
-    let service = format!("/api/v1/services/{}", path_segment(target));
-    let audit = format!("/api/v1/audit?target={}", path_segment(&id));
-    let breaker = format!("/api/v1/circuit-breakers/{}", path_segment(target));
-    let breaker = async {
-        // Only for these does the page offer to change the breaker.
-        match message.waiting_for.as_ref().map(|wait| &*wait.reason) {
-            Some("circuit_breaker" | "retry_after" | "retry" | "hub_fault") => {
-                request.get_optional(&breaker).await
-            }
-            _ => Ok(Json::Null),
-        }
-    };
-    let (service, audit, breaker) =
-        try_join!(request.get_optional(&service), request.get_optional(&audit), breaker)?;
-    Ok(Page {
-        template: "message.html",
-        title: format!("Message {id}"),
-        data: context! {
-            message => Serde(&response.body),
-            attempt_runs => Serde(attempt_runs(message.attempts.as_deref().unwrap_or_default())),
-            advice => Serde(advise(&message)),
-            correction => Serde(correction),
-            audit => Serde(&audit["items"]),
-            service => Serde(service),
-            breaker => Serde(breaker),
-        },
-        command: command::messages_get(message.id),
-        api_path,
-    })
-}
-
-/// The attempts, with those together that follow each other and ended alike.
-fn attempt_runs(attempts: &[AttemptView]) -> Vec<&[AttemptView]> {
-    let is_alike = |one: &AttemptView, next: &AttemptView| {
-        (&one.outcome, one.http_status, &one.error_class, &one.response)
-            == (&next.outcome, next.http_status, &next.error_class, &next.response)
-    };
-    attempts.chunk_by(is_alike).collect()
-}
-
-/// Text as one part of a path.
-pub(crate) fn path_segment(text: &str) -> String {
-    const OTHERS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-    utf8_percent_encode(text, OTHERS).to_string()
 }

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Redirect, Response};
+use hub_types::timeline::TimelineView;
+use serde::de::IgnoredAny;
 
-use super::messages::path_segment;
+use super::problem::problem_page;
 use super::sagas;
 use crate::api::Problem;
-use crate::page::problem_page;
+use crate::link::path_segment;
 use crate::request::PageRequest;
 use crate::state::{Console, HOME};
 
@@ -27,11 +29,11 @@ pub(crate) async fn search(State(console): State<Arc<Console>>, parts: Parts) ->
         &["services", "schedules"]
     };
     for kind in kinds {
-        match request.get_optional(&format!("/api/v1/{kind}/{part}")).await {
-            Ok(found) if !found.is_null() => {
+        match request.get_optional::<IgnoredAny>(&format!("/api/v1/{kind}/{part}")).await {
+            Ok(Some(_)) => {
                 return Redirect::to(&format!("{HOME}/{kind}/{part}")).into_response();
             }
-            Ok(_) => {}
+            Ok(None) => {}
             // The text cannot be an id of this kind.
             Err(problem) if problem.status == 400 => {}
             Err(problem) => return problem_page(&request, &problem).await,
@@ -49,12 +51,14 @@ async fn page_of_key(request: &PageRequest, text: &str) -> Result<String, Proble
     let timeline = format!("/timeline?correlation_id={part}");
 
     let sagas = sagas::with_key(request, text).await?;
-    if sagas.is_empty() || !request.get_optional(&format!("/api/v1{timeline}")).await?["items"][0].is_null() {
+    let entries: Option<TimelineView<'_>> =
+        request.get_if(!sagas.is_empty(), &format!("/api/v1{timeline}")).await?;
+    if sagas.is_empty() || entries.is_some_and(|entries| !entries.items.is_empty()) {
         return Ok(timeline);
     }
 
     Ok(match &sagas[..] {
-        [saga] => format!("/sagas/{}", path_segment(saga["id"].as_str().unwrap_or_default())),
+        [saga] => format!("/sagas/{}", saga.id),
         _ => format!("/sagas?key={part}"),
     })
 }

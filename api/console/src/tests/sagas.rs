@@ -1,5 +1,6 @@
 //! The pages of sagas, and the ways that lead to them.
 
+use super::fixtures::{saga_item, saga_step};
 use super::*;
 
 const NASTY: &str = "<script>alert(1)</script>";
@@ -10,7 +11,7 @@ fn at(second: u32) -> String {
 
 fn sent(number: u32, phase: &str, second: u32) -> Value {
     json!({
-        "id": number.to_string(), "number": number, "phase": phase, "message_type": "t",
+        "id": ID, "number": number, "phase": phase, "message_type": "t",
         "created_at": at(second), "outcome": "delivered",
     })
 }
@@ -24,12 +25,12 @@ fn waiting_saga() -> Value {
         "waiting_for": {"reason": "signal", "explanation": "the step waits for its signal", "until": until},
         "steps": [
             {
-                "name": "approve", "target_service": "shop", "status": "waiting", "messages": [],
+                "name": "approve", "target_service": "shop", "status": "waiting", "pivot": false, "messages": [],
                 "wait": {"timeout_seconds": 259_200, "began_at": at(0), "until": until},
             },
             {
                 "name": "pay", "target_service": "payments", "action_type": "charge", "status": "pending",
-                "messages": [], "wait": {"timeout_seconds": 60},
+                "pivot": false, "messages": [], "wait": {"timeout_seconds": 60},
             },
         ],
     })
@@ -54,7 +55,7 @@ fn manager(service: &str) -> Value {
 
 fn api_for(session: Value, responses: &[(&str, Value)]) -> Router {
     let read = |body: Value| get(move || async move { Json(body) });
-    let api = Router::new().route("/api/v1/session", read(session));
+    let api = Router::new().route("/api/v1/session", read(fixtures::session(session)));
     responses.iter().fold(api, |api, (path, body)| api.route(&format!("/api/v1{path}"), read(body.clone())))
 }
 
@@ -125,8 +126,9 @@ fn a_retry_asks_for_the_confirmation_that_the_api_needs() {
 fn an_abort_at_the_pivot_warns_that_it_may_be_too_late() {
     let mut saga = waiting_saga();
     saga["step"] = json!("ship");
-    saga["steps"] =
-        json!([{"name": "ship", "pivot": true, "status": "running", "messages": [sent(1, "action", 0)]}]);
+    saga["steps"] = json!([saga_step(
+        json!({"name": "ship", "pivot": true, "status": "running", "messages": [sent(1, "action", 0)]})
+    )]);
 
     let text = saga_page(operator(), saga);
 
@@ -145,24 +147,24 @@ fn an_abort_that_is_only_stored_is_not_called_done() {
 #[test]
 fn the_timeline_has_messages_waits_and_signals_in_order_and_as_text() {
     let wait = |second| json!({"timeout_seconds": 60, "began_at": at(second)});
-    let saga = json!({
-        "id": ID, "status": "compensated", "cause": "rejected", "key": NASTY, "ended_at": at(3),
-        "steps": [
-            {
-                "name": "pay", "wait": wait(1),
-                "messages": [sent(1, "action", 0), sent(2, "compensation", 2)],
-                "signal": {"rejects": false, "value": {"note": NASTY}, "by": "bank", "received_at": at(2)},
-            },
-            {
-                "name": "approve", "wait": wait(2), "messages": [],
-                "signal": {"rejects": true, "reject": NASTY, "by": "ada", "received_at": at(2)},
-            },
-            {
-                "name": "pack", "wait": {"timeout_seconds": 60}, "messages": [],
-                "late_signal": {"rejects": false, "by": "stock", "received_at": at(4)},
-            },
-        ],
-    });
+    let steps = [
+        json!({
+            "name": "pay", "wait": wait(1),
+            "messages": [sent(1, "action", 0), sent(2, "compensation", 2)],
+            "signal": {"rejects": false, "value": {"note": NASTY}, "by": "bank", "received_at": at(2)},
+        }),
+        json!({
+            "name": "approve", "wait": wait(2),
+            "signal": {"rejects": true, "reject": NASTY, "by": "ada", "received_at": at(2)},
+        }),
+        json!({
+            "name": "pack", "wait": {"timeout_seconds": 60},
+            "late_signal": {"rejects": false, "by": "stock", "received_at": at(4)},
+        }),
+    ];
+    let saga = fixtures::saga(json!({
+        "status": "compensated", "cause": "rejected", "key": NASTY, "ended_at": at(3), "steps": steps.map(saga_step),
+    }));
 
     let text = saga_page(operator(), saga);
 
@@ -171,9 +173,9 @@ fn the_timeline_has_messages_waits_and_signals_in_order_and_as_text() {
     let expected = [
         "Action of pay",
         "Wait for the signal of pay",
-        "{&quot;note&quot;:&quot;&lt;script&gt;",
+        "{&#34;note&#34;:&#34;&#60;script&#62;",
         "Wait for the signal of approve",
-        "Reason: <q><bdi>&lt;script&gt;",
+        "Reason: <q><bdi>&#60;script&#62;",
         "Compensation of pay",
         "Compensated",
         "for pack from stock",
@@ -185,12 +187,12 @@ fn the_timeline_has_messages_waits_and_signals_in_order_and_as_text() {
 
 #[test]
 fn the_list_passes_on_its_filters_and_shows_the_key_and_the_end_of_the_wait() {
-    let item = json!({"id": ID, "status": "running", "key": "order-7", "waiting_until": at(30)});
+    let item = saga_item(json!({"key": "order-7", "waiting_until": at(30)}));
     let api = api_for(manager("shop"), &[("/sagas", json!({"items": [item]}))]);
 
     let text = page(api, "/ui/sagas?key=order-7&waiting=true");
 
-    for expected in ["?key=order-7&amp;waiting=true", "--key order-7 --waiting", ">order-7<", "08:00:30 UTC"]
+    for expected in ["?key=order-7&#38;waiting=true", "--key order-7 --waiting", ">order-7<", "08:00:30 UTC"]
     {
         assert!(text.contains(expected), "{expected}: {text}");
     }
@@ -199,8 +201,8 @@ fn the_list_passes_on_its_filters_and_shows_the_key_and_the_end_of_the_wait() {
 
 #[test]
 fn the_list_of_waiting_sagas_offers_an_operator_to_retry_those_that_were_restored() {
-    let restored = json!({"id": ID, "status": "stuck", "stuck_reason": "restored"});
-    let running = json!({"id": ID, "status": "running"});
+    let restored = saga_item(json!({"status": "stuck", "stuck_reason": "restored"}));
+    let running = saga_item(json!({}));
 
     for (session, item, is_offered) in
         [(operator(), &restored, true), (operator(), &running, false), (manager("shop"), &restored, false)]
@@ -213,11 +215,9 @@ fn the_list_of_waiting_sagas_offers_an_operator_to_retry_those_that_were_restore
 
 /// An API in which `order-7` is the key of this many sagas, and the correlation id of these entries.
 fn api_with_key(sagas: usize, entries: Value) -> Router {
-    let saga = json!({"id": ID, "status": "running", "key": "order-7", "created_at": at(0)});
-    api_for(
-        operator(),
-        &[("/sagas", json!({"items": vec![saga; sagas]})), ("/timeline", json!({"items": entries}))],
-    )
+    let saga = saga_item(json!({"key": "order-7"}));
+    let timeline = json!({"items": entries, "more_messages": false, "more_transactions": false});
+    api_for(operator(), &[("/sagas", json!({"items": vec![saga; sagas]})), ("/timeline", timeline)])
 }
 
 #[test]
@@ -225,9 +225,9 @@ fn the_search_finds_sagas_by_key_and_hides_no_correlation_id() {
     let timeline = "/ui/timeline?correlation_id=order7";
 
     for (sagas, entries, expected) in [
-        (1, json!([]), &*format!("/ui/sagas/{}", crate::pages::messages::path_segment(ID))),
+        (1, json!([]), &*format!("/ui/sagas/{ID}")),
         (2, json!([]), "/ui/sagas?key=order7"),
-        (1, json!([{"message": {}}]), timeline),
+        (1, json!([{"at": AT, "kind": "message", "message": message("pending", "turn")}]), timeline),
         (0, json!([]), timeline),
     ] {
         let request = Request::get("/ui/find?q=order7").body(Body::empty()).unwrap();
@@ -237,7 +237,7 @@ fn the_search_finds_sagas_by_key_and_hides_no_correlation_id() {
 
 #[test]
 fn the_timeline_shows_a_saga_with_the_key_once() {
-    let entry = json!({"at": at(0), "saga": {"id": ID, "status": "running", "key": "order-7"}});
+    let entry = json!({"at": at(0), "kind": "saga", "saga": saga_item(json!({"key": "order-7"}))});
 
     for entries in [json!([]), json!([entry])] {
         let text = page(api_with_key(1, entries), "/ui/timeline?correlation_id=order-7");
@@ -252,13 +252,13 @@ fn a_saga_that_is_held_up_is_linked_or_else_its_service() {
         "kind": "sagas_held_up", "severity": "warning", "explanation": "a handler still runs",
         "service": "payments", "messages": 1, "action": hub_types::command::sagas_get(ID),
     });
-    let overview = [("/overview", json!({"findings": [finding], "findings_total": 1, "services": 1}))];
+    let overview = [("/overview", fixtures::overview(&[finding]))];
 
     for (session, link) in [
         (manager("payments"), format!("/ui/sagas/{ID}")),
         (json!({"scopes": ["services:read"]}), "/ui/services/payments".to_owned()),
     ] {
-        let text = page(api_for(session, &overview), "/ui").replace("&#x2f;", "/");
+        let text = page(api_for(session, &overview), "/ui");
         assert!(text.contains(&format!("{link}\">A handler")) && !text.contains("in the backlog"), "{text}");
     }
 }

@@ -4,24 +4,20 @@
 use hub_types::command;
 use hub_types::message::{MessageInput, MessageView, ResendError, ResendKind};
 use hub_types::raw_json::compact;
-use serde::Serialize;
 
 /// Stands for the text of the form's field. The page's script fills it in.
 const PLACEHOLDER: &str = "‹content›";
 
-/// The parts of the form.
-#[derive(Debug, Serialize)]
-pub(crate) struct Correction {
-    path: String,
+pub(super) struct Correction {
     /// The body of the call, without the content.
-    body: String,
+    pub(super) body: String,
     /// The body for `curl`.
-    by_hand: String,
-    command: String,
+    pub(super) by_hand: String,
+    pub(super) command: String,
 }
 
 /// The form for a message; `None` if the person may not see its content, or it must not be sent again.
-pub(crate) fn correction(message: &MessageView<'_>) -> Result<Option<Correction>, serde_json::Error> {
+pub(super) fn correction(message: &MessageView<'_>) -> Result<Option<Correction>, serde_json::Error> {
     let request = match message.to_input(ResendKind::Corrected) {
         Ok(request) if request.content.is_some() => request,
         Ok(_) | Err(ResendError::Saga(_) | ResendError::Unreleased | ResendError::Erased) => return Ok(None),
@@ -30,10 +26,5 @@ pub(crate) fn correction(message: &MessageView<'_>) -> Result<Option<Correction>
     let body = compact(&serde_json::to_string(&MessageInput { content: None, ..request })?);
     let by_hand = format!(r#"{},"content":{PLACEHOLDER}}}"#, body.strip_suffix('}').unwrap_or(&body));
 
-    Ok(Some(Correction {
-        path: format!("/api/v1/messages?replaces={}", message.id),
-        body,
-        by_hand,
-        command: command::messages_send(message, PLACEHOLDER),
-    }))
+    Ok(Some(Correction { body, by_hand, command: command::messages_send(message, PLACEHOLDER) }))
 }
