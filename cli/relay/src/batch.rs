@@ -5,10 +5,10 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use hub_storage::outgoing::{BlockedRow, Charset, RefusedRow, RowChanges, RowId};
+use hub_types::problem::strip_errors_hint;
 use hub_types::shell::one_line;
-use message_hub_client::batch::{MessageOutcome, is_batch_refusal, is_key_reused};
-use message_hub_client::{Problem, strip_errors_hint};
-use serde_json::json;
+use message_hub_client::Problem;
+use message_hub_client::batch::{MessageOutcome, is_batch_refusal, is_key_reused, request_body};
 
 use crate::entry::{ParsedRow, Refusal, storable};
 use crate::saga::{Ignored, SagaOutcome, SagaRequest};
@@ -117,12 +117,10 @@ impl Batch {
     /// The body of `POST /messages/batch`.
     pub(crate) fn body(&self, part: &[usize]) -> String {
         let entries = part.iter().map(|&index| &self.entries[index]);
-        let (messages, contexts): (Vec<_>, Vec<_>) =
-            entries.filter_map(|entry| Some((entry.message()?, &entry.context))).unzip();
-        format!(r#"{{"messages":[{}],"contexts":{}}}"#, messages.join(","), json!(contexts))
+        request_body(entries.filter_map(|entry| Some((entry.message()?, &entry.context))))
     }
 
-    /// Takes the hub's problem with each row of a request; `None` if it is accepted.
+    /// Takes the hub's outcome for each row of a request.
     pub(crate) fn record(&mut self, part: &[usize], results: Vec<MessageOutcome>) {
         let mut again = Vec::new();
         for (&index, result) in part.iter().zip(results) {
@@ -272,6 +270,7 @@ mod tests {
     use hub_core::message::MessageContext;
     use hub_storage::outgoing::Row;
     use proptest::prelude::*;
+    use serde_json::json;
 
     use super::*;
     use crate::entry::{DefaultSender, RowSource};

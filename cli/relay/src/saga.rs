@@ -5,7 +5,9 @@ use std::time::Duration;
 use hub_core::error::{Code, code};
 use hub_core::id::{SagaId, ServiceName};
 use hub_core::time::Timestamp;
+use hub_types::enums::SagaStatus;
 use hub_types::message::MessageContext;
+use hub_types::saga::SagaView;
 use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 use message_hub_client::{Answer, Call, Client, Error, Problem, segment};
@@ -146,21 +148,14 @@ impl SagaRequest {
     }
 
     fn after_success(&self, response: &Answer) -> Result<SagaOutcome, Error> {
-        #[derive(Deserialize)]
-        struct Saga {
-            id: SagaId,
-            status: String,
-            created_at: Timestamp,
-        }
-
         let Intent::Start { may_repeat_name: true, written_at } = self.intent else {
             return Ok(SagaOutcome::Accepted);
         };
         if response.header("idempotent-replayed").is_none() {
             return Ok(SagaOutcome::Accepted);
         }
-        let Saga { id, status, created_at } = response.json()?;
-        if status != "compensated" {
+        let SagaView { id, status, created_at, .. } = response.json()?;
+        if status.parse() != Ok(SagaStatus::Compensated) {
             return Ok(SagaOutcome::Accepted);
         }
 
@@ -204,10 +199,14 @@ impl SagaRequest {
                 unhandled("make sure that what it confirms, such as a payment, is undone, and then delete it")
             }
             Intent::Reject if is(code::SIGNAL_LATE) => ignored(LATE_SIGNAL),
-            Intent::Reject if is(code::SIGNAL_CONFLICT) => match problem.saga_status.as_deref() {
-                Some("compensating" | "compensated") => ignored(OTHER_SIGNAL),
-                _ => unhandled("abort the saga or undo its work if the rejection holds, and then delete it"),
-            },
+            Intent::Reject if is(code::SIGNAL_CONFLICT) => {
+                match problem.saga_status.as_deref().map(str::parse) {
+                    Some(Ok(SagaStatus::Compensating | SagaStatus::Compensated)) => ignored(OTHER_SIGNAL),
+                    _ => unhandled(
+                        "abort the saga or undo its work if the rejection holds, and then delete it",
+                    ),
+                }
+            }
             // A conflict that names a message passes with the end of that message's attempt.
             Intent::Abort if is(code::SAGA_CONFLICT) && problem.message_id.is_none() => ignored(LATE_ABORT),
             Intent::Confirm { .. } if is(code::NO_SAGA) => unhandled(

@@ -6,11 +6,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use hub_types::cluster::CheckView;
 use hub_types::health::HealthReport;
+use hub_types::shell::one_line;
 use message_hub_client::{Call, Client};
 use serde_json::json;
 
 use crate::args::ClientArgs;
-use crate::output::one_line;
 use crate::{Exit, Failure, Output};
 
 /// Ask whether a node takes traffic; with several addresses, whether each of them does.

@@ -12,7 +12,7 @@ use aws_lc_rs::digest;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hub_types::login::{CodeExchange, LoginEndpoint, LoginToken, PATH, START_PATH};
-use hub_types::shell::quote;
+use hub_types::shell::{one_line, quote};
 use message_hub_client::{Call, Client, source};
 use serde_json::json;
 pub(crate) use store::token_for;
@@ -77,7 +77,7 @@ pub(crate) async fn login(args: LoginArgs) -> Result<(), Failure> {
 
     let session = whoami::read_session(&client.with_token_lookup(token_for)).await?;
     let name = session.name.or(session.identity).unwrap_or_default();
-    output::note(&format!("logged in to {origin} as {}", output::one_line(&name)));
+    output::note(&format!("logged in to {origin} as {}", one_line(&name)));
     if args.client.has_own_token()? {
         output::note(
             "warning: commands prefer the token of --token, MESSAGE_HUB_TOKEN, a token file or a context",
@@ -118,7 +118,7 @@ async fn sign_on_address(client: &Client) -> Result<Url, Failure> {
     // A token goes only to the address that it was made for.
     let hub = client.urls().iter().find(|url| store::origin(url) == origin).cloned();
     hub.ok_or_else(|| {
-        let origin = quote(&output::one_line(&origin));
+        let origin = quote(&one_line(&origin));
         Failure::Usage(format!(
             "people sign in to this hub at another address: message-hub login --url {origin}"
         ))

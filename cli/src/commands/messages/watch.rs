@@ -8,6 +8,7 @@ use futures::{StreamExt as _, stream};
 use hub_core::backoff::Backoff;
 use hub_core::id::MessageId;
 use hub_core::time::Timestamp;
+use hub_types::shell::printable;
 use message_hub_client::{Call, Client, Error, MessageStatus, MessageView, source};
 use serde_json::value::RawValue;
 
@@ -304,7 +305,7 @@ async fn show(
     let reason = target_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
 
     let line = format!("{at}  {status:<11}  {id}  {target_service}  {message_type}  {error}{reason}");
-    output::print(output::printable(&line).replace('\n', " ").trim_end().as_bytes())
+    output::print(printable(&line).replace('\n', " ").trim_end().as_bytes())
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use hub_core::history::DEFAULT_KEY_RETENTION;
 use hub_core::parse;
 use hub_node::config::file_name;
 use hub_storage::postgres::{LegacyCursor, LegacyDatabase, LegacyError, SetupError};
+use hub_types::shell::one_line;
 use importer::Importer;
 use journal::Journal;
 use message_hub_client::{Client, source};
@@ -152,7 +153,7 @@ fn default_journal() -> Option<PathBuf> {
 fn print_counts(printer: Output, counts: &[StatusCount]) -> Result<(), Failure> {
     let row = |count: &StatusCount| {
         let selected = if count.selected { "yes" } else { "no" };
-        vec![output::one_line(&count.status), count.rows.to_string(), selected.to_owned()]
+        vec![one_line(&count.status), count.rows.to_string(), selected.to_owned()]
     };
     let rows: Vec<_> = counts.iter().map(row).collect();
     printer.rows(&["STATUS", "ROWS", "SELECTED"], &rows, &json!({ "dry_run": true, "statuses": counts }))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hub_types::problem::strip_errors_hint;
 use message_hub_client::Problem;
 use serde_json::json;
 use uuid::Uuid;
@@ -29,7 +30,7 @@ impl Report {
 
     pub(super) fn add_refusal(&mut self, row: Uuid, problem: &Problem) {
         self.refused += 1;
-        self.refusals.entry(output::strip_errors_hint(&problem.to_string())).or_default().push(row);
+        self.refusals.entry(strip_errors_hint(&problem.to_string())).or_default().push(row);
     }
 
     pub(super) fn done(&self) -> u64 {
