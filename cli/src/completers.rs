@@ -5,9 +5,14 @@ use std::time::Duration;
 
 use clap::Parser;
 use clap_complete::CompletionCandidate;
-use hub_types::cluster::{ClusterView, NodeView};
-use message_hub_client::{Answer, Call};
-use serde_json::Value;
+use hub_types::cluster::ClusterView;
+use hub_types::message::MessagePage;
+use hub_types::saga::SagaPage;
+use hub_types::schedule::SchedulePage;
+use hub_types::service::ServicePage;
+use hub_types::topic::TopicPage;
+use message_hub_client::Call;
+use serde::de::DeserializeOwned;
 
 use super::args::ClientArgs;
 use crate::commands::context::file::Contexts;
@@ -25,38 +30,38 @@ struct Connection {
 
 /// Names of services.
 pub(crate) fn services(prefix: &OsStr) -> Vec<CompletionCandidate> {
-    candidates("/api/v1/services?limit=500", "/items", prefix, "/name", "/delivery/mode")
+    let items = fetch::<ServicePage>("/api/v1/services?limit=500").into_iter().flat_map(|page| page.items);
+    candidates(prefix, items.map(|service| (service.name, service.delivery.mode)))
 }
 
 /// Names of topics.
 pub(crate) fn topics(prefix: &OsStr) -> Vec<CompletionCandidate> {
-    candidates("/api/v1/topics?limit=500", "/items", prefix, "/name", "/created_at")
+    let items = fetch::<TopicPage>("/api/v1/topics?limit=500").into_iter().flat_map(|page| page.items);
+    candidates(prefix, items.map(|topic| (topic.name, topic.created_at.to_string())))
 }
 
 /// Names of schedules.
 pub(crate) fn schedules(prefix: &OsStr) -> Vec<CompletionCandidate> {
-    candidates("/api/v1/schedules?limit=500", "/items", prefix, "/name", "/message/message_type")
+    let items = fetch::<SchedulePage>("/api/v1/schedules?limit=500").into_iter().flat_map(|page| page.items);
+    candidates(prefix, items.map(|schedule| (schedule.name, schedule.message.message_type)))
 }
 
 /// Ids of open sagas.
 pub(crate) fn sagas(prefix: &OsStr) -> Vec<CompletionCandidate> {
-    candidates("/api/v1/sagas?limit=50", "/items", prefix, "/id", "/status")
+    let items = fetch::<SagaPage>("/api/v1/sagas?limit=50").into_iter().flat_map(|page| page.items);
+    candidates(prefix, items.map(|saga| (saga.id.to_string(), saga.status)))
 }
 
 /// Ids of dead letters.
 pub(crate) fn dead_letters(prefix: &OsStr) -> Vec<CompletionCandidate> {
-    candidates("/api/v1/dead-letters?limit=50", "/items", prefix, "/id", "/target_service")
+    let items = fetch::<MessagePage>("/api/v1/dead-letters?limit=50").into_iter().flat_map(|page| page.items);
+    candidates(prefix, items.map(|message| (message.id.to_string(), message.target_service.to_string())))
 }
 
 /// Ids of nodes.
 pub(crate) fn nodes(prefix: &OsStr) -> Vec<CompletionCandidate> {
-    let cluster = fetch("/api/v1/cluster").and_then(|response| response.json::<ClusterView>().ok());
-    let candidate = |node: NodeView| {
-        let id = node.id.to_string();
-        has_prefix(&id, prefix).then(|| CompletionCandidate::new(id).help(Some(node.rest_url.into())))
-    };
-
-    cluster.into_iter().flat_map(|cluster| cluster.nodes).filter_map(candidate).collect()
+    let nodes = fetch::<ClusterView>("/api/v1/cluster").into_iter().flat_map(|cluster| cluster.nodes);
+    candidates(prefix, nodes.map(|node| (node.id.to_string(), node.rest_url)))
 }
 
 /// Names of contexts.
@@ -70,27 +75,18 @@ fn has_prefix(name: &str, prefix: &OsStr) -> bool {
     prefix.to_str().is_some_and(|prefix| name.starts_with(prefix))
 }
 
-/// The items of a list; none if there is no answer in time.
-fn candidates(path: &str, items: &str, prefix: &OsStr, name: &str, help: &str) -> Vec<CompletionCandidate> {
-    let response =
-        fetch(path).and_then(|response| crate::output::parse(&response.body).ok()).unwrap_or_default();
-    let items = response.pointer(items).and_then(Value::as_array).cloned().unwrap_or_default();
-    let text = |item: &Value, pointer: &str| match item.pointer(pointer)? {
-        Value::String(text) => Some(text.clone()),
-        other => Some(other.to_string()),
-    };
-    let candidates = items.iter().filter_map(|item| {
-        let name = text(item, name).filter(|name| has_prefix(name, prefix))?;
-        Some(CompletionCandidate::new(name).help(text(item, help).map(Into::into)))
-    });
-    candidates.collect()
+/// Each item is a name and its help text.
+fn candidates(prefix: &OsStr, items: impl Iterator<Item = (String, String)>) -> Vec<CompletionCandidate> {
+    let matching = items.filter(|(name, _)| has_prefix(name, prefix));
+    matching.map(|(name, help)| CompletionCandidate::new(name).help(Some(help.into()))).collect()
 }
 
-fn fetch(path: &str) -> Option<Answer> {
+/// `None` if there is no response in time.
+fn fetch<T: DeserializeOwned>(path: &str) -> Option<T> {
     let words = connection_args(std::env::args().skip_while(|word| word != "--").skip(1));
     let client = Connection::try_parse_from(words).ok()?.client.client().ok()?.within(COMPLETION_TIMEOUT);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    runtime.block_on(client.send(Call::get(path))).ok()
+    runtime.block_on(client.send(Call::get(path))).ok()?.json().ok()
 }
 
 /// The name of the program, and the words of a command line that say which cluster to ask.

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use comfy_table::{ContentArrangement, Table, presets};
 use hub_core::error::{chain, code};
 pub(crate) use hub_devtools::note;
-use hub_types::raw_json::{compact, parse_response};
-pub(crate) use hub_types::shell::{one_line, printable};
-pub(crate) use message_hub_client::strip_errors_hint;
+use hub_types::problem::strip_errors_hint;
+use hub_types::raw_json::compact;
+use hub_types::shell::printable;
 use message_hub_client::{Error, Problem};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -22,11 +22,8 @@ use super::{Exit, Failure};
 use crate::commands::dev::discovery;
 use crate::commands::login;
 
-/// A column of a table, or a line of one item: its title and the JSON pointer to its value.
-pub(crate) type Column = (&'static str, &'static str);
-
-/// The same for a view: its title, and its text as a function of the view.
-pub(crate) type ColumnOf<T> = (&'static str, fn(&T) -> String);
+/// A column of a table, or a line of one item: its title, and its text as a function of the item.
+pub(crate) type Column<T> = (&'static str, fn(&T) -> String);
 
 /// Prints data in the format that was asked for.
 #[derive(Clone, Copy, Debug)]
@@ -71,15 +68,10 @@ impl Output {
     }
 
     /// A page of items as the hub sent it: `{items, next_cursor}`, or `{messages}`.
-    pub(crate) fn page(self, body: &Bytes, columns: &[Column]) -> Result<(), Failure> {
-        if self.is_table() { print_page(&parse(body)?, columns) } else { self.raw_page(body) }
-    }
-
-    /// Like [`Self::page`], for a page of views.
-    pub(crate) fn page_of<T: DeserializeOwned>(
+    pub(crate) fn page<T: DeserializeOwned>(
         self,
         body: &Bytes,
-        columns: &[ColumnOf<T>],
+        columns: &[Column<T>],
     ) -> Result<(), Failure> {
         if !self.is_table() {
             return self.raw_page(body);
@@ -106,29 +98,16 @@ impl Output {
     }
 
     /// One item: a line for each column that has a value.
-    pub(crate) fn item(self, body: &Bytes, columns: &[Column]) -> Result<(), Failure> {
-        if !self.is_table() {
-            return self.raw(body);
-        }
-        print_item(&parse(body)?, columns)
-    }
-
-    /// Like [`Self::item`], for a view.
-    pub(crate) fn item_of<T: DeserializeOwned>(
+    pub(crate) fn item<T: DeserializeOwned>(
         self,
         body: &Bytes,
-        columns: &[ColumnOf<T>],
+        columns: &[Column<T>],
     ) -> Result<(), Failure> {
         if !self.is_table() {
             return self.raw(body);
         }
 
-        print_item_of(&deserialize(body)?, columns)
-    }
-
-    /// A list within one item, for people: nothing if it is empty.
-    pub(crate) fn nested_list(self, body: &Bytes, list: &str, columns: &[Column]) -> Result<(), Failure> {
-        print_list(&parse(body)?, list, columns)
+        print_item(&deserialize(body)?, columns)
     }
 
     /// Rows built by the caller. `document` holds the same data for the JSON formats.
@@ -143,13 +122,8 @@ impl Output {
         }
     }
 
-    /// Like [`Self::rows`], with a row for each view.
-    pub(crate) fn rows_of<T>(
-        self,
-        items: &[T],
-        columns: &[ColumnOf<T>],
-        document: &Value,
-    ) -> Result<(), Failure> {
+    /// Like [`Self::rows`], with a row for each item.
+    pub(crate) fn list<T>(self, items: &[T], columns: &[Column<T>], document: &Value) -> Result<(), Failure> {
         if self.is_table() { print_table(items, columns) } else { self.result(document) }
     }
 
@@ -185,46 +159,34 @@ impl Output {
     }
 }
 
-/// A response as a tree. Read every response with this that may hold users' JSON: that stays text.
-pub(crate) fn parse(body: &[u8]) -> Result<Value, Error> {
-    parse_response(body).map_err(|source| Error::Answer { source })
-}
-
 /// Reads the body of a response as a view.
 pub(crate) fn deserialize<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Error> {
     serde_json::from_slice(body).map_err(|source| Error::Answer { source })
 }
 
-/// Prints the table of [`Output::page`].
-fn print_page(page: &Value, columns: &[Column]) -> Result<(), Failure> {
-    let page = Page::<Value>::deserialize(page).map_err(|source| Error::Answer { source })?;
-    print(
-        table(columns.iter().map(|(title, _)| *title), page.items.iter().map(|item| row(item, columns)))
-            .as_bytes(),
-    )?;
-    note_cursor(page.next_cursor.as_deref());
-    Ok(())
-}
-
 /// Prints a table with a row for each item.
-pub(crate) fn print_table<T>(items: &[T], columns: &[ColumnOf<T>]) -> Result<(), Failure> {
+pub(crate) fn print_table<T>(items: &[T], columns: &[Column<T>]) -> Result<(), Failure> {
     print(items_table(items, columns).as_bytes())
 }
 
 /// Prints a line for each column that has a text.
-pub(crate) fn print_item_of<T>(item: &T, columns: &[ColumnOf<T>]) -> Result<(), Failure> {
-    print_fields(columns.iter().map(|(title, text)| (*title, text(item))))
+pub(crate) fn print_item<T>(item: &T, columns: &[Column<T>]) -> Result<(), Failure> {
+    let lines = columns.iter().filter_map(|(title, text)| {
+        let text = text(item);
+        (!text.is_empty()).then(|| vec![(*title).to_owned(), text])
+    });
+    print(table([], lines).as_bytes())
 }
 
 /// Prints a table below an item, after an empty line; nothing if it has no rows.
-pub(crate) fn print_list_of<T>(items: &[T], columns: &[ColumnOf<T>]) -> Result<(), Failure> {
+pub(crate) fn print_list<T>(items: &[T], columns: &[Column<T>]) -> Result<(), Failure> {
     if items.is_empty() {
         return Ok(());
     }
     print(format!("\n{}", items_table(items, columns)).as_bytes())
 }
 
-fn items_table<T>(items: &[T], columns: &[ColumnOf<T>]) -> String {
+fn items_table<T>(items: &[T], columns: &[Column<T>]) -> String {
     let rows = items.iter().map(|item| single_line(columns.iter().map(|(_, text)| text(item))));
     table(columns.iter().map(|(title, _)| *title), rows)
 }
@@ -242,37 +204,6 @@ pub(crate) fn joined(items: impl IntoIterator<Item: Display>) -> String {
 /// The cell of a user's JSON: compact, and empty if it is absent or null.
 pub(crate) fn json_cell(json: Option<&RawValue>) -> String {
     optional(json.map(RawValue::get).filter(|text| *text != "null").map(compact))
-}
-
-/// Prints the table of [`Output::item`].
-pub(crate) fn print_item(item: &Value, columns: &[Column]) -> Result<(), Failure> {
-    print_fields(columns.iter().map(|(title, pointer)| (*title, cell(item.pointer(pointer)))))
-}
-
-/// Prints a line for each field that has a text.
-pub(crate) fn print_fields<'a>(fields: impl Iterator<Item = (&'a str, String)>) -> Result<(), Failure> {
-    let lines = fields.filter(|(_, text)| !text.is_empty()).map(|(title, text)| vec![title.to_owned(), text]);
-    print(table([], lines).as_bytes())
-}
-
-/// Prints the table of [`Output::nested_list`].
-pub(crate) fn print_list(item: &Value, list: &str, columns: &[Column]) -> Result<(), Failure> {
-    let parts = item.pointer(list).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-    nested_table(
-        columns.iter().map(|(title, _)| *title),
-        parts.iter().map(|part| row(part, columns)).collect(),
-    )
-}
-
-/// Prints a table below an item, after an empty line; nothing if it has no rows.
-pub(crate) fn nested_table<'a>(
-    titles: impl IntoIterator<Item = &'a str>,
-    rows: Vec<Vec<String>>,
-) -> Result<(), Failure> {
-    if rows.is_empty() {
-        return Ok(());
-    }
-    print(format!("\n{}", table(titles, rows)).as_bytes())
 }
 
 /// Puts a JSON text on one line. Its line breaks are all between tokens: in strings, they are escaped.
@@ -296,26 +227,10 @@ fn table<'a>(
     table.trim_fmt()
 }
 
-fn row(item: &Value, columns: &[Column]) -> Vec<String> {
-    single_line(columns.iter().map(|(_, pointer)| cell(item.pointer(pointer))))
-}
-
 /// An item of a list on one line. A line break in a cell becomes a space: what follows it would look like
 /// another item.
 fn single_line(cells: impl Iterator<Item = String>) -> Vec<String> {
     cells.map(|text| text.replace('\n', " ")).collect()
-}
-
-/// A value as a table shows it.
-fn cell(value: Option<&Value>) -> String {
-    match value {
-        None | Some(Value::Null) => String::new(),
-        Some(Value::String(text)) => text.clone(),
-        Some(Value::Array(items)) if items.iter().all(|item| !item.is_object() && !item.is_array()) => {
-            items.iter().map(|item| cell(Some(item))).collect::<Vec<_>>().join(", ")
-        }
-        Some(other) => other.to_string(),
-    }
 }
 
 /// Set once the reader of standard output has closed it.
@@ -477,17 +392,19 @@ mod tests {
 
     #[test]
     fn cells_are_plain() {
-        assert_eq!(cell(None), "");
-        assert_eq!(cell(Some(&json!("a"))), "a");
-        assert_eq!(cell(Some(&json!(["a", 1]))), "a, 1");
-        assert_eq!(cell(Some(&json!({"a": 1}))), "{\"a\":1}");
-        assert_eq!(cell(Some(&json!(false))), "false");
+        assert_eq!(optional(None::<&str>), "");
+        assert_eq!(optional(Some(false)), "false");
+        assert_eq!(joined(["a", "b"]), "a, b");
+
+        let shown = |json: &str| json_cell(Some(serde_json::from_str(json).unwrap()));
+        assert_eq!(shown("{ \"a\": 1.0 }"), "{\"a\":1.0}");
+        assert_eq!(shown("null"), "");
     }
 
     #[test]
     fn text_from_elsewhere_stays_in_its_cell() {
-        let item = json!({"error": "no\nforged  \u{1b}[2J\u{9b}31mrow"});
-        let shown = table(["ERROR"], [row(&item, &[("ERROR", "/error")])]);
+        let errors = ["no\nforged  \u{1b}[2J\u{9b}31mrow".to_owned()];
+        let shown = items_table(&errors, &[("ERROR", String::clone)]);
         let lines: Vec<&str> = shown.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         assert_eq!(lines, ["ERROR", "no forged  [2J31mrow"]);
     }

@@ -10,6 +10,7 @@ use clap::error::{ContextKind, ContextValue};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_types::command;
+use hub_types::service::ServicePage;
 use message_hub_client::{Answer, Call, Client, Error, segment};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -18,17 +19,6 @@ use super::{Failure, output};
 
 /// How long to wait for an answer. The command itself has failed already, or has shown its result.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The registered services.
-#[derive(Deserialize)]
-struct Services {
-    items: Vec<Service>,
-}
-
-#[derive(Deserialize)]
-struct Service {
-    name: String,
-}
 
 /// The failure of a message to `target`. If the target is not registered, prints what helps.
 pub(crate) async fn send_failure(client: &Client, target: &str, error: Error) -> Failure {
@@ -92,7 +82,7 @@ fn not_registered_notice(service: &str, names: Vec<String>) -> String {
 /// The names of the services; none if the hub does not show them to this token.
 async fn service_names(client: &Client) -> Vec<String> {
     let listed = client.within(LOOKUP_TIMEOUT).send(Call::get("/api/v1/services?limit=1000")).await;
-    let listed = listed.and_then(|response| response.json::<Services>());
+    let listed = listed.and_then(|response| response.json::<ServicePage>());
     listed.map(|listed| listed.items.into_iter().map(|service| service.name).collect()).unwrap_or_default()
 }
 

@@ -10,7 +10,7 @@ use hub_core::control::BreakerChange;
 use hub_core::error::{FieldError, code};
 use hub_types::breaker::{BreakerConfigInput, BreakerDetail, BreakerInput};
 
-use super::operate::{authorized_service, breaker_override, propose, read_reason};
+use super::operate::{authorized_service, breaker_override, check_reason, propose};
 use crate::extract::{Params, read_priority_body};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
@@ -52,8 +52,9 @@ pub(super) async fn configure(
     let state = read(&hub, hub_core::port::Consistency::Linearizable).await?.state;
     let base = *state.base_breaker_config(&service);
     let (BreakerConfigInput { reason, settings }, mut errors) = json::read_fields(&body.bytes, |reader| {
-        BreakerConfigInput { reason: read_reason(reader), settings: read_settings(reader) }
+        BreakerConfigInput { reason: reader.string("reason"), settings: read_settings(reader) }
     })?;
+    errors.extend(check_reason(reason.as_deref()));
     let config = (settings != BreakerInput::default()).then(|| base.with(&settings));
     errors.extend(config.iter().flat_map(Config::check).map(with_api_field_name));
     if !errors.is_empty() {

@@ -14,12 +14,13 @@ use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
 use hub_core::port::Consistency;
 use hub_types::breaker::{BreakerDetail, ModeInput, ResetInput};
+use serde::de::DeserializeOwned;
 
 use super::live::ejected_instances;
 use super::read::{detail, record};
 use crate::extract::{Params, has_no_body, if_match, read_priority_body, reject_untyped_body, service_name};
 use crate::hub::Hub;
-use crate::json::{self, Reader};
+use crate::json;
 use crate::parameters::IdempotencyKeyHeader;
 use crate::problem::Problem;
 use crate::v1::control::{
@@ -143,8 +144,10 @@ pub(super) async fn reset(
 ) -> Result<Response, Problem> {
     let service = authorized_service(&change, &service)?;
     params.finish()?;
-    let parse = |reader: &mut Reader<'_, '_, '_>| ResetInput { reason: read_reason(reader) };
-    let ResetInput { reason } = parse_optional_body(&hub, &change, body, parse).await?.unwrap_or_default();
+    let ResetInput { reason } = read_input(&hub, &change, body).await?;
+    if let Some(error) = check_reason(reason.as_deref()) {
+        return Err(Problem::fields(vec![error]));
+    }
     let request = breaker_override(&hub, &change, &service, reason)?;
     propose(&hub, &change, service, request, BreakerChange::Reset).await
 }
@@ -273,12 +276,10 @@ async fn set_mode(
 ) -> Result<Response, Problem> {
     let service = authorized_service(change, service)?;
     params.finish()?;
-    let parse = |reader: &mut Reader<'_, '_, '_>| ModeInput {
-        reason: read_reason(reader),
-        until: reader.parsed("until"),
-    };
-    let ModeInput { reason, until } =
-        parse_optional_body(hub, change, body, parse).await?.unwrap_or_default();
+    let ModeInput { reason, until } = read_input(hub, change, body).await?;
+    if let Some(error) = check_reason(reason.as_deref()) {
+        return Err(Problem::fields(vec![error]));
+    }
     if reason.is_none() && mode != Mode::Auto {
         let detail = "is required: explain why you override the breaker";
         let pointer = "/reason".to_owned();
@@ -292,25 +293,27 @@ async fn set_mode(
     propose(hub, change, service, request, BreakerChange::Mode { mode, until }).await
 }
 
-/// The content of the body; `None` if there is no body.
-pub(super) async fn parse_optional_body<T>(
+/// Reads a body that may be left out.
+async fn read_input<T: DeserializeOwned + Default>(
     hub: &Arc<Hub>,
     change: &ChangeRequest,
     body: Body,
-    read: impl FnOnce(&mut Reader<'_, '_, '_>) -> T,
-) -> Result<Option<T>, Problem> {
+) -> Result<T, Problem> {
     if has_no_body(&change.headers) {
         reject_untyped_body(hub, &change.headers, body).await?;
-        return Ok(None);
+        return Ok(T::default());
     }
-    let body = read_priority_body(hub, &change.headers, body).await?;
-    json::read_valid(body.or_empty_object(), read).map(Some)
+    json::deserialize(read_priority_body(hub, &change.headers, body).await?.or_empty_object())
 }
 
-pub(super) fn read_reason(reader: &mut Reader<'_, '_, '_>) -> Option<String> {
-    let reason = reader.text("reason")?;
-    if reason.trim().is_empty() || reason.len() > MAX_REASON_BYTES || reason.chars().any(char::is_control) {
-        reader.invalid("reason", format!("must be 1 to {MAX_REASON_BYTES} bytes without control characters"));
-    }
-    Some(reason.into())
+pub(super) fn check_reason(reason: Option<&str>) -> Option<FieldError> {
+    let reason = reason?;
+    let is_invalid =
+        reason.trim().is_empty() || reason.len() > MAX_REASON_BYTES || reason.chars().any(char::is_control);
+    is_invalid.then(|| {
+        FieldError::invalid(
+            "/reason",
+            format!("must be 1 to {MAX_REASON_BYTES} bytes without control characters"),
+        )
+    })
 }

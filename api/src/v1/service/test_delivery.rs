@@ -13,6 +13,7 @@ use hub_core::message::{AttemptOutcome, Draft, MessageInput, NewMessage, Record,
 use hub_core::port::{AcceptMode, CancelOutcome, Consistency};
 use hub_core::registry::{PauseCause, Service};
 use hub_core::time::Timestamp;
+use hub_types::message::AttemptView;
 use hub_types::service::TestView;
 
 use super::command::authorized_service;
@@ -23,7 +24,7 @@ use crate::problem::Problem;
 use crate::trace::Trace;
 use crate::v1::circuit_breaker::ejected_instances;
 use crate::v1::control::{ChangeRequest, no_service};
-use crate::v1::message::{AttemptView, service_blocker};
+use crate::v1::message::service_blocker;
 
 /// The type of test messages. Senders may use it, too: the hub recognises its tests by their ids.
 const TEST_TYPE: &str = "hub.test";

@@ -8,7 +8,6 @@ use axum::response::Response;
 use axum::response::sse::Event;
 use hub_core::control;
 use hub_core::hash::StableHash;
-use hub_core::id::ServiceName;
 use hub_core::registry::Service;
 use hub_types::enums::ServiceStatus;
 use hub_types::service::{ServiceChanges, ServicesWatch};

@@ -66,8 +66,7 @@ pub(super) async fn create(
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-    let TopicInput { label } =
-        json::read_valid(&body.bytes, |reader| TopicInput { label: reader.string("label") })?;
+    let TopicInput { label } = json::deserialize(&body.bytes)?;
     if let Err(refusal) = authorize_create(&hub, &change.caller, &topic, label.as_deref(), force).await {
         return change.audited(&hub, "topic.create", name, async { Err(refusal) }).await;
     }

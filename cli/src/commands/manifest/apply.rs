@@ -6,8 +6,11 @@ use std::path::Path;
 use hub_core::access::RuleValues;
 use hub_core::ownership::Fields as _;
 use hub_devtools::pluralize;
-use message_hub_client::{Call, Client};
-use serde_json::{Value, json};
+use hub_types::enums::ServiceMode;
+use hub_types::service::{BacklogView, RegisteredView};
+use hub_types::shell::printable;
+use message_hub_client::{Answer, Call, Client, Error};
+use serde_json::json;
 
 use super::author::{self, Author};
 use super::file::{self, Manifest};
@@ -15,7 +18,7 @@ use super::plan::{self, ChangeAction, DesiredService, PlannedChange, ResourceKin
 use super::registry::Registry;
 use super::{preview, prune, secrets};
 use crate::args::ClientArgs;
-use crate::name_use::NameUse;
+use crate::name_use::read_backlog;
 use crate::yaml::Parsed;
 use crate::{Exit, Failure, Output, arg_parsers, output};
 
@@ -112,7 +115,7 @@ fn show(output: Output, changes: &[PlannedChange]) -> Result<(), Failure> {
     if !output.is_table() {
         return output.rows(&[], &[], &json!(changes));
     }
-    changes.iter().try_for_each(|change| output::print(output::printable(&change.to_string()).as_bytes()))
+    changes.iter().try_for_each(|change| output::print(printable(&change.to_string()).as_bytes()))
 }
 
 /// What was removed from the file, and stays in effect without `--prune`. Only a label shows that.
@@ -183,9 +186,8 @@ fn warn_of_refused_runs(
             .iter()
             .any(|change| change.kind == ResourceKind::Schedule && change.name == name.as_str());
         let is_declared = manifest.schedules.contains_key(name);
-        let has_declared_target = services
-            .iter()
-            .any(|desired| schedule.message_text("target_service") == Some(desired.service.name.as_str()));
+        let has_declared_target =
+            services.iter().any(|desired| schedule.target_service().as_ref() == Some(&desired.service.name));
 
         if !is_changed
             && (is_declared || has_declared_target)
@@ -201,9 +203,11 @@ fn warn_of_refused_runs(
 async fn warn_of_names_in_use(client: &Client, changes: &[PlannedChange]) {
     let is_new_topic =
         |change: &&PlannedChange| change.kind == ResourceKind::Topic && change.action == ChangeAction::Create;
+    let has_work =
+        |backlog: BacklogView| backlog.depth > 0 || backlog.dead_letters > 0 || backlog.open_sagas > 0;
 
     for PlannedChange { name, .. } in changes.iter().filter(is_new_topic) {
-        if NameUse::read(client, name).await.is_ok_and(|found| found.has_work()) {
+        if read_backlog(client, name).await.is_ok_and(has_work) {
             output::note(&format!(
                 "warning: messages or sagas wait for {name}. The hub refuses the new topic, unless they are the publications of a \
                  deleted one. To publish them, first run: message-hub topics create {name} --force"
@@ -234,7 +238,7 @@ async fn pause_while_subscribing(
             .filter(|change| change.kind == ResourceKind::Subscription && change.name.starts_with(&prefix));
         let (Some(first), Some(last)) = (subscriptions.next(), subscriptions.next_back()) else { continue };
 
-        if NameUse::read(client, topic.as_str()).await.is_ok_and(|found| found.depth > 0) {
+        if read_backlog(client, topic.as_str()).await.is_ok_and(|backlog| backlog.depth > 0) {
             output::note(&format!(
                 "publications wait for {topic}, so it is paused until all subscriptions exist. If this command stops before \
                  that, run it again, and then: message-hub services resume {topic}"
@@ -247,7 +251,7 @@ async fn pause_while_subscribing(
 
 async fn require_unused(client: &Client, change: &PlannedChange) -> Result<(), Failure> {
     let PlannedChange { kind, name, .. } = change;
-    let NameUse { depth, open_sagas, .. } = NameUse::read(client, name).await?;
+    let BacklogView { depth, open_sagas, .. } = read_backlog(client, name).await?;
     let (cause, cure) = if open_sagas > 0 {
         (
             format!("{} may still need it", pluralize(open_sagas, "open saga")),
@@ -255,7 +259,7 @@ async fn require_unused(client: &Client, change: &PlannedChange) -> Result<(), F
         )
     } else if depth > 0 {
         (
-            format!("it has {}", pluralize(depth, "open message")),
+            format!("it has {}", pluralize(usize::try_from(depth).unwrap_or(usize::MAX), "open message")),
             format!(
                 "wait for their delivery, or cancel them and discard strict dead letters; to see them: message-hub messages list --target {name}"
             ),
@@ -287,9 +291,11 @@ async fn execute(client: &Client, changes: &[PlannedChange]) -> Result<(), Failu
     for (done, (PlannedChange { kind, name, .. }, call)) in calls.enumerate() {
         // With a reason, the audit log records registrations, too.
         match client.send(call.clone().reason(Some("message-hub apply".to_owned()))).await {
-            Ok(response) if has_generated_secret(&response.json()?) => output::note(&format!(
-                "{name} has no signing_secret in the file; to get one: message-hub services secret rotate {name}"
-            )),
+            Ok(response) if *kind == ResourceKind::Service && has_generated_secret(&response)? => {
+                output::note(&format!(
+                    "{name} has no signing_secret in the file; to get one: message-hub services secret rotate {name}"
+                ))
+            }
             Ok(_) => {}
             Err(error) if done == 0 => return Err(error.into()),
             Err(error) => {
@@ -306,7 +312,9 @@ async fn execute(client: &Client, changes: &[PlannedChange]) -> Result<(), Failu
 }
 
 /// Whether the hub has made a secret that the service needs to verify deliveries.
-fn has_generated_secret(response: &Value) -> bool {
-    response.get("secret").is_some()
-        && response.pointer("/service/delivery/mode").is_some_and(|mode| mode == "push")
+fn has_generated_secret(response: &Answer) -> Result<bool, Error> {
+    // The response to a removal is empty.
+    let registered: Option<RegisteredView> = response.json()?;
+    Ok(registered
+        .is_some_and(|one| one.secret.is_some() && one.service.delivery.mode == ServiceMode::Push.into_str()))
 }

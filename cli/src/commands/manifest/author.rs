@@ -4,6 +4,7 @@ use hub_core::access::{AccessRule, RuleField, RuleValues};
 use hub_core::id::ServiceName;
 use hub_core::ownership::{Fields as _, Owner};
 use hub_types::access::AccessRuleItem;
+use hub_types::service::InstanceView;
 use message_hub_client::push_query;
 
 use super::file::Manifest;
@@ -38,11 +39,15 @@ impl Author<'_> {
 impl Manifest {
     /// Whether its entry only adds subscriptions to a service that it does not own.
     pub(super) fn only_subscribes(&self, name: &ServiceName, registry: &Registry) -> bool {
-        let is_own =
-            self.label.is_some() && registry.services.get(name).is_some_and(|old| old.label == self.label);
+        let is_own = self.label.is_some()
+            && registry.services.get(name).is_some_and(|old| old.view.label == self.label);
         let entry = self.services.get(name);
         !is_own && entry.is_some_and(|entry| entry.settings.is_empty() && !entry.subscriptions.is_empty())
     }
+}
+
+pub(super) fn has_weight_of(instance: &InstanceView, owner: Owner) -> bool {
+    instance.weights.contains_key(owner.into_str())
 }
 
 /// The fields of a rule whose value that applies is an operator's.

@@ -1,10 +1,14 @@
 //! `export`: writes the registry as a manifest.
 
 use hub_core::access::AccessRule;
-use serde_json::json;
+use hub_core::registry::Instance;
+use hub_types::enums::{HealthCheckKind, SettingOwner};
+use hub_types::service::InstanceView;
+use serde_json::{Value, json};
 
+use super::author::has_weight_of;
 use super::file::{Manifest, ServiceEntry};
-use super::registry::{RegisteredInstance, Registry};
+use super::registry::Registry;
 use super::secrets;
 use crate::args::ClientArgs;
 use crate::{Failure, output};
@@ -26,7 +30,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     if let Some(hidden) = registry
         .schedules
         .values()
-        .find(|one| one.contents_hidden && manifest.schedules.contains_key(&one.name))
+        .find(|one| one.view.contents_hidden && manifest.schedules.contains_key(&one.name))
     {
         return Err(Failure::Usage(format!(
             "the token may not read the message of the schedule {}: it needs messages:admin",
@@ -51,7 +55,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 pub(super) fn leave_out_inexact(manifest: &mut Manifest, registry: &Registry) -> Result<(), Failure> {
     let mut left_out = Vec::new();
     let is_exported = |label: &Option<String>| manifest.label.is_none() || *label == manifest.label;
-    for (name, _) in registry.services.iter().filter(|(_, one)| one.is_inexact && is_exported(&one.label)) {
+    for (name, _) in
+        registry.services.iter().filter(|(_, one)| one.is_inexact && is_exported(&one.view.label))
+    {
         manifest.owners.remove(name.as_str());
         left_out.extend(manifest.services.remove(name).map(|_| format!("the service {name}")));
     }
@@ -75,44 +81,68 @@ pub(super) fn to_manifest(registry: &Registry, label: Option<String>) -> Manifes
     let topics = registry.topics.iter().filter(|(_, topic)| is_selected(&topic.label));
     let mut manifest =
         Manifest { topics: topics.map(|(name, _)| name.clone()).collect(), ..Manifest::default() };
-    for (name, service) in registry.services.iter().filter(|(_, service)| is_selected(&service.label)) {
+    for (name, service) in registry.services.iter().filter(|(_, service)| is_selected(&service.view.label)) {
         let mut settings = service.exported_settings(registry);
         secrets::hide(&mut settings);
         // Instances that send heartbeats register themselves.
-        if !service.instances.is_empty() && !service.has("/health_check/kind", "ttl") {
+        if !service.view.instances.is_empty()
+            && service.view.health_check.kind != HealthCheckKind::Ttl.into_str()
+        {
             settings.insert(
                 "instances".to_owned(),
-                service.instances.iter().map(RegisteredInstance::exported).collect(),
+                service.view.instances.iter().map(exported_instance).collect(),
             );
         }
         manifest.services.insert(name.clone(), ServiceEntry { settings, ..ServiceEntry::default() });
 
-        let weights = service.instances.iter().filter_map(|instance| {
-            Some((
-                format!("instances.{}.weight", instance.id),
-                instance.weight_owner()?.into_str().to_owned(),
-            ))
+        let weights = service.view.instances.iter().filter_map(|instance| {
+            Some((format!("instances.{}.weight", instance.id), weight_owner(instance)?.into_str().to_owned()))
         });
-        add_owners(&mut manifest, name.to_string(), service.owners.clone().into_iter().chain(weights));
+        add_owners(
+            &mut manifest,
+            name.to_string(),
+            service.view.owners.clone().into_iter().flatten().chain(weights),
+        );
     }
-    for (topic, subscription) in registry.subscriptions().filter(|(_, one)| is_selected(&one.label)) {
+    for (topic, service, subscription) in registry.subscriptions().filter(|(.., one)| is_selected(&one.label))
+    {
         // The service may belong to another manifest.
-        let entry = manifest.services.entry(subscription.service.clone()).or_default();
-        entry.subscriptions.insert(topic.clone(), subscription.filters.clone());
+        let entry = manifest.services.entry(service.clone()).or_default();
+        entry.subscriptions.insert(topic.clone(), subscription.into());
 
-        let owners = subscription.ownership.owners.iter();
+        let owners = subscription.owners.iter().flatten();
         let owners = owners.map(|(field, owner)| (format!("subscriptions.{topic}.{field}"), owner.clone()));
-        add_owners(&mut manifest, subscription.service.to_string(), owners);
+        add_owners(&mut manifest, service.to_string(), owners);
     }
-    for (name, schedule) in registry.schedules.iter().filter(|(_, schedule)| is_selected(&schedule.label)) {
+    for (name, schedule) in
+        registry.schedules.iter().filter(|(_, schedule)| is_selected(&schedule.view.label))
+    {
         manifest.schedules.insert(name.clone(), schedule.settings());
-        add_owners(&mut manifest, format!("schedules.{name}"), schedule.ownership.owners.clone());
+        add_owners(
+            &mut manifest,
+            format!("schedules.{name}"),
+            schedule.view.owners.clone().unwrap_or_default(),
+        );
     }
     for (name, item) in registry.access.iter().filter(|(_, item)| is_selected(&item.rule.label)) {
         manifest.access.insert(name.clone(), AccessRule { label: None, ..item.rule.clone() });
         add_owners(&mut manifest, format!("access.{name}"), item.owners.clone().unwrap_or_default());
     }
     Manifest { label, ..manifest }
+}
+
+/// An instance as a manifest would name it, without a default weight that it does not own.
+fn exported_instance(instance: &InstanceView) -> Value {
+    let mut exported = json!({"id": instance.id, "url": instance.url});
+    if instance.weight != Instance::DEFAULT_WEIGHT || has_weight_of(instance, SettingOwner::Manifest) {
+        exported["weight"] = instance.weight.into();
+    }
+    exported
+}
+
+/// The owner whose weight applies.
+fn weight_owner(instance: &InstanceView) -> Option<SettingOwner> {
+    instance.weights.keys().filter_map(|owner| owner.parse().ok()).max()
 }
 
 fn add_owners(manifest: &mut Manifest, entry: String, owners: impl IntoIterator<Item = (String, String)>) {

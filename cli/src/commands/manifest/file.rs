@@ -9,6 +9,7 @@ use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::registry::TargetUrl;
 use hub_core::text::is_short_text;
 use hub_core::topic::{Subscription, check_subscription};
+use hub_types::topic::SubscriptionView;
 use serde::de::{Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
@@ -193,6 +194,12 @@ impl ServiceEntry {
             Some(instances) => instances.iter().map(|instance| id(instance.as_object()?)).collect(),
             None => Some([id(&self.settings)?].into()),
         }
+    }
+}
+
+impl From<&SubscriptionView> for SubscriptionFilters {
+    fn from(view: &SubscriptionView) -> Self {
+        Self { message_types: view.message_types.clone(), metadata: view.metadata.clone() }
     }
 }
 

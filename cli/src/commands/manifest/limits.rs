@@ -9,8 +9,9 @@ use hub_core::registry::MAX_SERVICES;
 use hub_core::schedule::MAX_SCHEDULES;
 use hub_core::topic::MAX_SUBSCRIBERS;
 
+use super::entry::RegisteredSchedule;
 use super::file::Manifest;
-use super::registry::{RegisteredSchedule, Registry};
+use super::registry::Registry;
 
 const CURE: &str = "remove some first: --prune removes only after all else is applied";
 
@@ -52,7 +53,7 @@ fn check_subscribers(manifest: &Manifest, registry: &Registry) -> Result<(), Str
     for topic in topics {
         let declared = manifest.services.iter().filter(|(_, entry)| entry.subscriptions.contains_key(topic));
         let registered = registry.topics.get(topic).into_iter().flat_map(|topic| &topic.subscriptions);
-        let subscribers = declared.map(|(name, _)| name).chain(registered.map(|one| &one.service));
+        let subscribers = declared.map(|(name, _)| name).chain(registered.map(|(name, _)| name));
         check_count(&format!("the topic {topic}"), subscribers, "subscribers", MAX_SUBSCRIBERS)?;
     }
     Ok(())

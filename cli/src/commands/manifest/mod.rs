@@ -3,6 +3,7 @@
 
 pub(crate) mod apply;
 mod author;
+mod entry;
 pub(crate) mod export;
 mod file;
 mod limits;

@@ -7,13 +7,16 @@ use std::sync::Arc;
 use hub_core::access::{AccessRule, AccessRules, Denial, RuleValues, check_rule};
 use hub_core::id::ServiceName;
 use hub_core::ownership::Owner;
-use message_hub_client::{Call, TopicInput};
+use hub_types::enums::ServiceMode;
+use hub_types::topic::{SubscriptionView, TopicInput};
+use message_hub_client::Call;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::author::{self, Author};
+use super::entry::{RegisteredSchedule, RegisteredService};
 use super::file::{Manifest, SubscriptionFilters};
-use super::registry::{Ownership, RegisteredSchedule, RegisteredService, RegisteredSubscription, Registry};
+use super::registry::Registry;
 use super::{Fields, limits, secrets};
 use crate::commands::access::rule_path;
 
@@ -36,7 +39,7 @@ pub(super) struct Previews {
     /// Without the registered services that the manifest only subscribes.
     pub(super) services: Vec<DesiredService>,
     /// Only those that exist, by topic and service.
-    pub(super) subscriptions: BTreeMap<(ServiceName, ServiceName), RegisteredSubscription>,
+    pub(super) subscriptions: BTreeMap<(ServiceName, ServiceName), SubscriptionView>,
     pub(super) schedules: Vec<DesiredSchedule>,
 }
 
@@ -205,8 +208,7 @@ fn upsert_subscriptions(
 
 /// What a schedule sends to a service must not become a publication.
 fn check_new_topic(name: &ServiceName, registry: &Registry) -> Result<(), String> {
-    let sends_there =
-        |schedule: &&RegisteredSchedule| schedule.message_text("target_service") == Some(name.as_str());
+    let sends_there = |schedule: &&RegisteredSchedule| schedule.target_service().as_ref() == Some(name);
 
     match registry.schedules.values().find(sends_there) {
         Some(RegisteredSchedule { name: schedule, .. }) => {
@@ -222,11 +224,11 @@ pub(super) fn check_message_type(
     services: &[DesiredService],
     registry: &Registry,
 ) -> Result<(), String> {
-    let Some(name) = schedule.message_text("target_service") else { return Ok(()) };
-    let message_type = schedule.message_text("message_type").unwrap_or_default();
+    let Some(name) = schedule.target_service() else { return Ok(()) };
+    let message_type = &schedule.view.message.message_type;
 
     let mut all = services.iter().map(|desired| &desired.service).chain(registry.services.values());
-    if all.find(|service| service.name.as_str() == name).is_some_and(|target| !target.accepts(message_type)) {
+    if all.find(|service| service.name == name).is_some_and(|target| !target.accepts(message_type)) {
         return Err(format!(
             "{name} does not take messages of type {message_type:?}: see its `message_types`"
         ));
@@ -273,11 +275,9 @@ fn resulting_rules(manifest: &Manifest, registry: &Registry) -> AccessRules {
 
 /// The hub cannot check a rule that the same manifest sets.
 fn check_access(schedule: &RegisteredSchedule, rules: &AccessRules) -> Result<(), String> {
-    let settings = schedule.settings();
     let denial = || {
-        let destination = target(&settings, "target_service").or_else(|| target(&settings, "topic"))?;
-        let message_type = settings.get("message")?.get("message_type")?.as_str()?;
-        rules.send_denial(&target(&settings, "sender_service")?, &destination, message_type)
+        let destination = schedule.target_service().or_else(|| schedule.topic())?;
+        rules.send_denial(&schedule.sender().parse().ok()?, &destination, &schedule.view.message.message_type)
     };
 
     denial().filter(Denial::is_enforced).map_or(Ok(()), |denial| Err(format!("by its access rule, {denial}")))
@@ -289,19 +289,18 @@ fn check_target(
     manifest: &Manifest,
     registry: &Registry,
 ) -> Result<(), String> {
-    let settings = schedule.settings();
-    if let Some(name) = target(&settings, "topic")
+    if let Some(name) = schedule.topic()
         && !manifest.topics.contains(&name)
         && !registry.topics.contains_key(&name)
     {
         return Err(format!("no topic is named {name}: add it to `topics`"));
     }
-    if let Some(name) = target(&settings, "topic")
-        && schedule.keeps_reply()
+    if let Some(name) = schedule.topic()
+        && schedule.view.message.keep_reply == Some(true)
     {
         return Err(format!("remove keep_reply: {name} is a topic, and a publication has no reply"));
     }
-    if let Some(name) = target(&settings, "target_service")
+    if let Some(name) = schedule.target_service()
         && !manifest.services.contains_key(&name)
         && !registry.services.contains_key(&name)
     {
@@ -316,8 +315,9 @@ fn upsert_service(desired: &DesiredService, registry: &Registry) -> Option<Plann
     let old = registry.services.get(name);
     let mut calls = vec![registration.clone()];
     // A registration only adds instances, unless it changes the mode.
-    if let Some(old) = old.filter(|_| new.has("/delivery/mode", "push")) {
-        let removed = old.instances.iter().filter(|old| new.instances.iter().all(|new| new.id != old.id));
+    if let Some(old) = old.filter(|_| new.has_mode(ServiceMode::Push)) {
+        let removed =
+            old.view.instances.iter().filter(|old| new.view.instances.iter().all(|new| new.id != old.id));
         calls.extend(
             removed
                 .map(|instance| Call::delete(format!("/api/v1/services/{name}/instances/{}", instance.id))),
@@ -333,17 +333,17 @@ fn comparable(service: &RegisteredService, other: Option<&RegisteredService>, re
 
     // The file must be applied, too, if it only takes a setting over, or changes a value that is overridden.
     let has_same_value = |name: &str| other.is_some_and(|other| other.value(name) == service.value(name));
-    for (name, owner) in service.owners.iter().filter(|(name, _)| has_same_value(name)) {
+    for (name, owner) in service.owners().filter(|(name, _)| has_same_value(name)) {
         fields.insert(format!("owners.{name}"), json!(owner));
     }
-    fields.insert("overridden".to_owned(), service.value("overridden.manifest").clone());
+    fields.insert("overridden".to_owned(), service.overridden().clone());
 
-    fields.insert("label".to_owned(), json!(service.label));
-    for instance in &service.instances {
+    fields.insert("label".to_owned(), json!(service.view.label));
+    for instance in &service.view.instances {
         let text = format!("{} (weight {})", instance.url, instance.weight);
         fields.insert(format!("instances.{}", instance.id), text.into());
 
-        let mut others = other.into_iter().flat_map(|other| &other.instances);
+        let mut others = other.into_iter().flat_map(|other| &other.view.instances);
         if others.any(|other| other.id == instance.id && other.weight == instance.weight) {
             let own = instance.weights.get(Owner::Manifest.into_str());
             fields.insert(format!("weights.{}", instance.id), json!(own));
@@ -352,29 +352,29 @@ fn comparable(service: &RegisteredService, other: Option<&RegisteredService>, re
     fields.into()
 }
 
-/// The name in this field of a schedule's message.
-pub(super) fn target(settings: &Fields, field: &str) -> Option<ServiceName> {
-    settings.get("message")?.get(field)?.as_str()?.parse().ok()
-}
-
 fn comparable_schedule(schedule: &RegisteredSchedule, exists: bool) -> Value {
-    let fields = labelled(schedule.settings().into(), schedule.label.as_deref());
-    if exists { with_ownership(fields, &schedule.ownership) } else { fields }
+    let fields = labelled(schedule.settings().into(), schedule.view.label.as_deref());
+    if exists {
+        with_ownership(fields, schedule.view.owners.as_ref(), schedule.overridden().clone())
+    } else {
+        fields
+    }
 }
 
-fn comparable_subscription(subscription: &RegisteredSubscription) -> Value {
+fn comparable_subscription(subscription: &SubscriptionView) -> Value {
     with_ownership(
-        subscription_body(&subscription.filters, subscription.label.as_deref()),
-        &subscription.ownership,
+        subscription_body(&subscription.into(), subscription.label.as_deref()),
+        subscription.owners.as_ref(),
+        json!(subscription.overridden.get(Owner::Manifest.into_str())),
     )
 }
 
 /// The file must be applied, too, if it only takes a field over, or changes a value that is overridden.
-fn with_ownership(mut fields: Value, Ownership { owners, overridden }: &Ownership) -> Value {
-    for (field, owner) in owners {
+fn with_ownership(mut fields: Value, owners: Option<&BTreeMap<String, String>>, overridden: Value) -> Value {
+    for (field, owner) in owners.into_iter().flatten() {
         fields[format!("owners.{field}")] = json!(owner);
     }
-    fields["overridden"] = json!(overridden.get(Owner::Manifest.into_str()));
+    fields["overridden"] = overridden;
     fields
 }
 

@@ -1,17 +1,19 @@
 //! Asks the hub what it would make of the entries of a manifest, which also checks them.
 
 use hub_core::id::{ScheduleName, ServiceName};
-use hub_types::enums::SettingOwner;
-use hub_types::service::Setting;
+use hub_types::enums::{ServiceMode, SettingOwner};
+use hub_types::service::{InstanceView, RegisteredView, Setting};
+use hub_types::topic::SubscriptionView;
 use message_hub_client::{Call, Client, Error, push_query};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Fields;
-use super::author::Author;
+use super::author::{Author, has_weight_of};
+use super::entry::RegisteredService;
 use super::file::{Manifest, ServiceEntry, SubscriptionFilters};
 use super::plan::{DesiredSchedule, DesiredService, Previews, subscription_body, subscription_path};
-use super::registry::{RegisteredInstance, RegisteredService, RegisteredSubscription, Registry};
+use super::registry::Registry;
 use crate::commands::schedules;
 use crate::output;
 
@@ -65,12 +67,12 @@ async fn service(
     author: Option<Author<'_>>,
     registry: &Registry,
 ) -> Result<DesiredService, Error> {
+    /// A [`RegisteredView`] whose service keeps its JSON.
     #[derive(Deserialize)]
-    struct RegistrationResult {
+    struct Preview {
         service: RegisteredService,
-        #[serde(default)]
-        warnings: Vec<String>,
     }
+
     let old = registry.services.get(name);
     let mut fields = entry.settings.clone();
     fields.insert("name".to_owned(), json!(name));
@@ -83,9 +85,9 @@ async fn service(
     let mut dry_run = path(author.map(|author| author.previewing(old.is_some())));
     push_query(&mut dry_run, "dry_run", "true");
 
-    let RegistrationResult { mut service, warnings } =
-        client.send(Call::post(dry_run).json(body)).await?.json()?;
-    for warning in warnings {
+    let response = client.send(Call::post(dry_run).json(body)).await?;
+    let Preview { mut service } = response.json()?;
+    for warning in response.json::<RegisteredView>()?.warnings {
         output::note(&format!("warning: services.{name}: {warning}"));
     }
     if let Some(old) = old {
@@ -93,18 +95,21 @@ async fn service(
     }
 
     if let Some(ids) = entry.instance_ids() {
-        service.instances.retain(|one| ids.contains(&one.id) || one.has_weight_of(SettingOwner::Operator));
-        for RegisteredInstance { id, .. } in service.instances.iter().filter(|one| !ids.contains(&one.id)) {
+        service
+            .view
+            .instances
+            .retain(|one| ids.contains(&one.id) || has_weight_of(one, SettingOwner::Operator));
+        for InstanceView { id, .. } in service.view.instances.iter().filter(|one| !ids.contains(&one.id)) {
             output::note(&format!(
                 "warning: services.{name}: the instance {id} stays, because an operator has set its weight. To remove it: \
                  message-hub services deregister {name} --instance {id}"
             ));
         }
-    } else if let Some(old) = old.filter(|_| service.has("/delivery/mode", "push")) {
+    } else if let Some(old) = old.filter(|_| service.has_mode(ServiceMode::Push)) {
         // Instances that came or went since the registry was read are no change of this file.
-        let previewed = |id: &str| service.instances.iter().find(|new| new.id == id);
-        service.instances =
-            old.instances.iter().map(|old| previewed(&old.id).unwrap_or(old).clone()).collect();
+        let previewed = |id: &str| service.view.instances.iter().find(|new| new.id == id);
+        service.view.instances =
+            old.view.instances.iter().map(|old| previewed(&old.id).unwrap_or(old).clone()).collect();
     }
     Ok(DesiredService { registration, service })
 }
@@ -113,13 +118,13 @@ async fn service(
 /// from the file.
 fn warn_of_unowned_resets(old: &RegisteredService, new: &RegisteredService) {
     let is_reset = |name: &&str| {
-        let has_owner = old.owners.contains_key(*name) || new.owners.contains_key(*name);
+        let has_owner = old.owner(name).is_some() || new.owner(name).is_some();
         !has_owner && old.value(name) != new.value(name)
     };
     let reset: Vec<_> = Setting::ALL.iter().map(|setting| setting.name()).filter(is_reset).collect();
 
     // Once a registration or a manifest owns any, these are only defaults that follow from other changes.
-    let is_claimed = old.owners.values().any(|owner| owner != SettingOwner::Operator.into_str());
+    let is_claimed = old.owners().any(|(_, owner)| owner != SettingOwner::Operator.into_str());
     if !is_claimed && !reset.is_empty() {
         output::note(&format!(
             "warning: services.{}: the file resets settings that have no owner yet: {}. To keep one, add it to the \
@@ -136,13 +141,13 @@ async fn subscription(
     service: &ServiceName,
     filters: &SubscriptionFilters,
     author: Author<'_>,
-) -> Result<RegisteredSubscription, Error> {
+) -> Result<SubscriptionView, Error> {
     let mut body = subscription_body(filters, author.label);
     body["dry_run"] = true.into();
     let call =
         Call::put(author.previewing(true).path(subscription_path(topic, service))).json(body.to_string());
 
-    let preview: RegisteredSubscription = client.send(call).await?.json()?;
+    let preview: SubscriptionView = client.send(call).await?.json()?;
     for warning in &preview.warnings {
         output::note(&format!("warning: services.{service}.subscriptions.{topic}: {warning}"));
     }
@@ -163,6 +168,6 @@ async fn schedule(
     let previewing = author.previewing(registry.schedules.contains_key(name));
     let dry_run = previewing.path(format!("{path}?dry_run=true&allow_unregistered=true"));
     let response = client.send(Call::put(dry_run).json(body.clone())).await?;
-    schedules::print_warnings(&response)?;
+    schedules::print_warnings(&response.json()?);
     Ok(DesiredSchedule { schedule: response.json()?, put: Call::put(author.path(path)).json(body) })
 }

@@ -3,11 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hub_core::access::RuleField;
+use hub_core::id::ServiceName;
+use hub_core::ownership::Owner;
+use hub_types::schedule::ScheduleView;
+use hub_types::topic::SubscriptionView;
 use message_hub_client::{Call, push_query};
 
+use super::Fields;
 use super::author::operator_fields;
 use super::file::Manifest;
-use super::plan::{PlannedChange, ResourceKind, subscription_path, target};
+use super::plan::{PlannedChange, ResourceKind, subscription_path};
 use super::registry::Registry;
 use crate::commands::access::rule_path;
 
@@ -25,8 +30,9 @@ pub(super) fn deletions(manifest: &Manifest, registry: &Registry) -> Result<Vec<
         if stays { deletion.into_withdrawal(label) } else { deletion }
     };
     let mut services: BTreeMap<_, _> = registry.services.iter().collect();
-    services
-        .retain(|name, service| service.label == manifest.label && !manifest.services.contains_key(*name));
+    services.retain(|name, service| {
+        service.view.label == manifest.label && !manifest.services.contains_key(*name)
+    });
     let mut topics: BTreeMap<_, _> = registry.topics.iter().collect();
     topics.retain(|name, topic| topic.label == manifest.label && !manifest.topics.contains(*name));
 
@@ -38,9 +44,8 @@ pub(super) fn deletions(manifest: &Manifest, registry: &Registry) -> Result<Vec<
     let mut changes = Vec::new();
     for (name, schedule) in &registry.schedules {
         let declared = manifest.schedules.get(name);
-        if declared.is_none() && schedule.label == manifest.label {
-            let stays =
-                ["timing", "message"].into_iter().all(|field| schedule.ownership.is_set_by_others(field));
+        if declared.is_none() && schedule.view.label == manifest.label {
+            let stays = schedule_stays(&schedule.view);
             changes.push(remove(
                 ResourceKind::Schedule,
                 name.to_string(),
@@ -51,17 +56,17 @@ pub(super) fn deletions(manifest: &Manifest, registry: &Registry) -> Result<Vec<
                 continue;
             }
         }
-        let settings = declared.cloned().unwrap_or_else(|| schedule.settings());
-        let mut targets =
-            ["target_service", "topic"].into_iter().filter_map(|field| target(&settings, field));
+        let target = match declared {
+            Some(settings) => declared_target(settings),
+            None => schedule.target_service().or_else(|| schedule.topic()),
+        };
         if let Some(target) =
-            targets.find(|target| services.contains_key(target) || topics.contains_key(target))
+            target.filter(|target| services.contains_key(target) || topics.contains_key(target))
         {
             return Err(format!("{target} cannot be pruned while the schedule {name} sends to it"));
         }
     }
-    for (topic, subscription) in registry.subscriptions() {
-        let service = &subscription.service;
+    for (topic, service, subscription) in registry.subscriptions() {
         let name = format!("{topic}/{service}");
         let is_own = subscription.label == manifest.label;
 
@@ -79,7 +84,7 @@ pub(super) fn deletions(manifest: &Manifest, registry: &Registry) -> Result<Vec<
         }
 
         let is_removed = is_own && !remaining.contains(&(topic, service));
-        let stays = !is_removed || subscription.ownership.is_set_by_others("subscribed");
+        let stays = !is_removed || subscription_stays(subscription);
         if is_removed {
             changes.push(remove(ResourceKind::Subscription, name, subscription_path(topic, service), stays));
         }
@@ -96,7 +101,7 @@ pub(super) fn deletions(manifest: &Manifest, registry: &Registry) -> Result<Vec<
     for (name, service) in services {
         // The hub refuses this if messages have arrived since, or if the service has changed.
         let call =
-            prune(format!("/api/v1/services/{name}?drain=true")).if_match(Some(service.revision)).long();
+            prune(format!("/api/v1/services/{name}?drain=true")).if_match(Some(service.view.revision)).long();
         changes.push(PlannedChange::deletion(ResourceKind::Service, name, vec![call]));
     }
     for name in topics.keys() {
@@ -110,4 +115,31 @@ pub(super) fn deletions(manifest: &Manifest, registry: &Registry) -> Result<Vec<
         }
     }
     Ok(changes)
+}
+
+/// The service or the topic that a schedule in the file sends to.
+fn declared_target(settings: &Fields) -> Option<ServiceName> {
+    let message = settings.get("message")?;
+    ["target_service", "topic"].into_iter().find_map(|field| message.get(field)?.as_str()?.parse().ok())
+}
+
+/// Whether its service or an operator has set both its timing and its message.
+fn schedule_stays(schedule: &ScheduleView) -> bool {
+    let own = schedule.overridden.get(Owner::Registration.into_str());
+    let has_timing = is_owned_by_others(schedule.owners.as_ref(), "timing")
+        || own.is_some_and(|own| own.cron.is_some() || own.every_seconds.is_some());
+    let has_message = is_owned_by_others(schedule.owners.as_ref(), "message")
+        || own.is_some_and(|own| own.message.is_some());
+
+    has_timing && has_message
+}
+
+/// Whether its service or an operator has made it, too.
+fn subscription_stays(subscription: &SubscriptionView) -> bool {
+    let own = subscription.overridden.get(Owner::Registration.into_str());
+    is_owned_by_others(subscription.owners.as_ref(), "subscribed") || own.is_some_and(|own| own.subscribed)
+}
+
+fn is_owned_by_others(owners: Option<&BTreeMap<String, String>>, field: &str) -> bool {
+    owners.and_then(|owners| owners.get(field)).is_some_and(|owner| owner != Owner::Manifest.into_str())
 }

@@ -7,31 +7,48 @@ use message_hub_client::Call;
 use serde_json::{Value, from_value, json};
 
 use super::author::Author;
+use super::entry::RegisteredSchedule;
 use super::export::{leave_out_inexact, to_manifest};
 use super::file::Manifest;
 use super::plan::{self, DesiredSchedule, DesiredService, Previews};
-use super::registry::{RegisteredSchedule, Registry};
+use super::registry::{RegisteredTopic, Registry};
 use super::{prune, secrets};
+use crate::testing;
 
 fn parse(text: &str) -> Result<Manifest, String> {
     Manifest::parse(text).map(|parsed| parsed.value)
 }
 
 fn service(name: &str, label: Option<&str>) -> Value {
-    json!({"name": name, "label": label, "revision": 1, "instances": []})
+    testing::service(&json!({"name": name, "label": label}))
+}
+
+fn subscription(service: &str, label: Option<&str>) -> Value {
+    json!({"service": service, "label": label, "message_types": [], "metadata": {}})
+}
+
+fn topic(name: &str, label: Option<&str>, subscriptions: &[Value]) -> RegisteredTopic {
+    let topic = json!({
+        "name": name, "label": label, "paused": false, "subscriptions": subscriptions, "created_at": "2026-11-23T08:00:00Z",
+    });
+    from_value(topic).unwrap()
 }
 
 /// `shop` manages `stock`, `mail`, the topic `orders` and the subscription of `stock`.
 fn registry() -> Registry {
     let services =
         [("stock", Some("shop")), ("mail", Some("shop")), ("audit", Some("other")), ("manual", None)];
-    let subscriptions = json!([{"service": "stock", "label": "shop"}, {"service": "mail"}, {"service": "audit", "label": "other"}]);
-    let topics = json!([
-        {"name": "orders", "label": "shop", "subscriptions": subscriptions},
-        {"name": "alerts", "subscriptions": [{"service": "stock"}]},
-    ]);
+    let subscriptions = [
+        subscription("stock", Some("shop")),
+        subscription("mail", None),
+        subscription("audit", Some("other")),
+    ];
+    let topics = vec![
+        topic("orders", Some("shop"), &subscriptions),
+        topic("alerts", None, &[subscription("stock", None)]),
+    ];
     let services = services.map(|(name, label)| service(name, label));
-    Registry::new(from_value(json!(services)).unwrap(), from_value(topics).unwrap())
+    Registry::new(from_value(json!(services)).unwrap(), topics)
 }
 
 fn pruned(text: &str) -> Result<Vec<String>, String> {
@@ -64,7 +81,7 @@ fn pruning_refuses_an_empty_file_a_missing_label_and_a_topic_that_others_use() {
 
 /// What a file of `shop` prunes if it has `mail` only with `keeps_service`, and never its subscription.
 fn pruned_subscription(subscription: &Value, keeps_service: bool) -> Result<Vec<String>, String> {
-    let topics = from_value(json!([{"name": "alerts", "subscriptions": [subscription]}])).unwrap();
+    let topics = vec![topic("alerts", None, std::slice::from_ref(subscription))];
     let registry = Registry::new(vec![from_value(service("mail", Some("shop"))).unwrap()], topics);
     let name = if keeps_service { "mail" } else { "other" };
 
@@ -74,13 +91,14 @@ fn pruned_subscription(subscription: &Value, keeps_service: bool) -> Result<Vec<
 
 #[test]
 fn pruning_refuses_a_service_that_another_manifest_subscribes() {
-    let error = pruned_subscription(&json!({"service": "mail", "label": "other"}), false).unwrap_err();
+    let error = pruned_subscription(&subscription("mail", Some("other")), false).unwrap_err();
     assert!(error.contains("while the manifest other subscribes it to alerts"), "{error}");
 }
 
 #[test]
 fn pruning_only_takes_the_label_from_a_subscription_that_its_service_has_made_too() {
-    let mut subscription = json!({"service": "mail", "label": "shop", "owners": {"subscribed": "manifest"}});
+    let mut subscription = subscription("mail", Some("shop"));
+    subscription["owners"] = json!({"subscribed": "manifest"});
     assert_eq!(pruned_subscription(&subscription, true).unwrap(), ["- subscription alerts/mail"]);
 
     subscription["overridden"] = json!({"registration": {"subscribed": true}});
@@ -93,7 +111,7 @@ fn pruning_only_takes_the_label_from_a_subscription_that_its_service_has_made_to
 #[test]
 fn an_export_of_a_label_has_its_subscriptions_of_other_manifests_services() {
     let mut registry = registry();
-    registry.services.get_mut(&"audit".parse::<ServiceName>().unwrap()).unwrap().label =
+    registry.services.get_mut(&"audit".parse::<ServiceName>().unwrap()).unwrap().view.label =
         Some("third".to_owned());
 
     let exported = json!(to_manifest(&registry, Some("other".to_owned())));
@@ -227,7 +245,12 @@ fn a_header_with_a_variable_is_refused_without_its_value() {
 }
 
 fn schedule(name: &str, message: &Value) -> RegisteredSchedule {
-    from_value(json!({"name": name, "message": message})).unwrap()
+    let mut schedule = json!({
+        "name": name, "message": {"message_type": "tick"}, "overlap": "allow", "catch_up": "last", "enabled": true,
+        "next_runs": [],
+    });
+    testing::merge(&mut schedule["message"], message);
+    from_value(schedule).unwrap()
 }
 
 /// The changes for a manifest, if the hub previews each entry as it is written.
@@ -235,7 +258,7 @@ fn planned(manifest: &Value, registry: &Registry) -> Result<Vec<String>, String>
     let manifest = parse(&manifest.to_string())?;
     let services = manifest.services.iter().map(|(name, entry)| {
         let mut fields = service(name.as_str(), None);
-        fields.as_object_mut().unwrap().extend(entry.settings.clone());
+        testing::merge(&mut fields, &entry.settings.clone().into());
         DesiredService { registration: Call::post("/"), service: from_value(fields).unwrap() }
     });
     let schedules = manifest.schedules.iter().map(|(name, fields)| DesiredSchedule {
@@ -258,7 +281,7 @@ fn numbered(count: usize, entry: &Value) -> Value {
 
 #[test]
 fn a_schedule_needs_a_type_that_its_target_takes_once_the_file_is_applied() {
-    let stock = json!({"name": "stock", "revision": 1, "instances": [], "message_types": ["old"]});
+    let stock = testing::service(&json!({"name": "stock", "message_types": ["old"]}));
     let registry = Registry::new(vec![from_value(stock).unwrap()], Vec::new());
     let changed = json!({"stock": {"message_types": ["new"]}});
 
@@ -324,7 +347,7 @@ fn only_a_sender_with_few_schedules_has_room_above_the_limit() {
 
 #[test]
 fn a_null_in_metadata_is_a_difference() {
-    let stock = json!({"name": "stock", "revision": 1, "instances": [], "metadata": {"a": 1}});
+    let stock = testing::service(&json!({"name": "stock", "metadata": {"a": 1}}));
     let registry = Registry::new(vec![from_value(stock).unwrap()], Vec::new());
     let manifest = json!({"services": {"stock": {"metadata": {"a": 1, "b": null}}}});
 
@@ -349,15 +372,20 @@ fn an_export_of_any_content_reads_back_without_a_warning() {
 
 #[test]
 fn an_export_has_the_defaults_that_a_manifest_names_but_not_the_values_that_the_hub_fills_in() {
+    let differing = json!({
+        "health_check": {"kind": "http", "interval_s": 1, "timeout_s": 1},
+        "breaker": {
+            "failure_threshold": 3, "reset_timeout_s": 60, "window_s": 30, "min_calls": 20, "failure_rate": 0.5,
+            "slow_rate": 0.8, "success_threshold": 2, "max_open_s": 900,
+        },
+    });
     let mut stock = service("stock", None);
-    stock["delivery"] = json!({"timeout_ms": 10_000});
-    stock["health_check"] = json!({"kind": "http", "interval_s": 1, "timeout_s": 1});
-    stock["breaker"] = json!({"failure_threshold": 3, "window_s": 30});
+    testing::merge(&mut stock, &differing);
     let exported = |stock: &Value| {
         let registry = Registry::new(vec![from_value(stock.clone()).unwrap()], Vec::new());
         json!(to_manifest(&registry, None))["services"]["stock"].take()
     };
-    assert_eq!(exported(&stock), json!({"health_check": stock["health_check"], "breaker": stock["breaker"]}));
+    assert_eq!(exported(&stock), differing);
 
     stock["owners"] = json!({
         "delivery.timeout_ms": "manifest", "health_check.interval_s": "manifest", "breaker.failure_threshold": "manifest",
@@ -366,4 +394,17 @@ fn an_export_has_the_defaults_that_a_manifest_names_but_not_the_values_that_the_
         "delivery": {"timeout_ms": 10_000}, "health_check": {"interval_s": 1}, "breaker": {"failure_threshold": 3},
     });
     assert_eq!(exported(&stock), named);
+}
+
+#[test]
+fn a_setting_of_a_newer_hub_is_compared_and_exported() {
+    let stock = testing::service(&json!({"name": "stock", "retry": {"unknown": 1}}));
+    let registry = Registry::new(vec![from_value(stock).unwrap()], Vec::new());
+    assert_eq!(json!(to_manifest(&registry, None))["services"]["stock"], json!({"retry": {"unknown": 1}}));
+
+    let manifest = json!({"services": {"stock": {"retry": {"unknown": 2}}}});
+    assert_eq!(
+        planned(&manifest, &registry).unwrap(),
+        ["~ service stock\n    - retry.unknown: 1\n    + retry.unknown: 2"]
+    );
 }

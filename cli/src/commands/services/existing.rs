@@ -1,63 +1,45 @@
-//! A service as it was before a command changes it.
+//! Reads a service before a command changes it.
 
 use std::time::Duration;
 
 use hub_core::registry::TargetUrl;
 use hub_types::service::{InstanceInput, ServiceView};
-use message_hub_client::{Answer, Call, Client, Error, segment, source};
+use message_hub_client::{Call, Client, Error, segment, source};
 
 use super::BASE;
 
 /// The backoff between two tries to read a service while the cluster has no leader.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
-/// A service as it was before a change.
-pub(super) struct ExistingService {
-    pub(super) view: ServiceView,
-    response: Answer,
+/// `None` if the service is not registered. While the cluster has no leader, it tries again until the
+/// client's timeout.
+pub(super) async fn read(client: &Client, name: &str) -> Result<Option<ServiceView>, Error> {
+    let began = source::instant();
+    let mut refused = None;
+    loop {
+        let client = client.within(client.timeout().saturating_sub(began.elapsed()));
+        let read = client.send(Call::get(format!("{BASE}/{}", segment(name)))).await;
+        match (read, refused) {
+            (Ok(response), _) => return response.json().map(Some),
+            // Whoever may not read a service may not register it either, and the registration says so.
+            (Err(Error::Refused(problem)), _) if matches!(problem.status, 403 | 404) => return Ok(None),
+            (Err(Error::Refused(problem)), _) if problem.is_passing() => {
+                refused = Some(problem);
+                tokio::time::sleep(RETRY_BACKOFF).await;
+            }
+            // The last try has no time left. The refusal before it says why.
+            (Err(Error::Unreachable { .. }), Some(problem)) => return Err(Error::Refused(problem)),
+            (Err(error), _) => return Err(error),
+        }
+    }
 }
 
-impl ExistingService {
-    /// Reads the service; `None` if it is not registered. While the cluster has no leader, it tries again
-    /// until the client's timeout.
-    pub(super) async fn read(client: &Client, name: &str) -> Result<Option<Self>, Error> {
-        let began = source::instant();
-        let mut refused = None;
-        loop {
-            let client = client.within(client.timeout().saturating_sub(began.elapsed()));
-            let read = client.send(Call::get(format!("{BASE}/{}", segment(name)))).await;
-            match (read, refused) {
-                (Ok(response), _) => return Self::parse(response).map(Some),
-                // Whoever may not read a service may not register it either, and the registration says so.
-                (Err(Error::Refused(problem)), _) if matches!(problem.status, 403 | 404) => return Ok(None),
-                (Err(Error::Refused(problem)), _) if problem.is_passing() => {
-                    refused = Some(problem);
-                    tokio::time::sleep(RETRY_BACKOFF).await;
-                }
-                // The last try has no time left. The refusal before it says why.
-                (Err(Error::Unreachable { .. }), Some(problem)) => return Err(Error::Refused(problem)),
-                (Err(error), _) => return Err(error),
-            }
-        }
-    }
+/// Gives a known address the id of its instance, for which there is no option.
+pub(super) fn complete(service: &ServiceView, instance: &mut InstanceInput) {
+    let url = instance.url.parse::<TargetUrl>().map(|url| url.to_string());
 
-    /// From the response that shows it.
-    pub(super) fn parse(response: Answer) -> Result<Self, Error> {
-        Ok(Self { view: response.json()?, response })
-    }
-
-    /// The same as a tree, for comparisons.
-    pub(super) fn to_json(&self) -> Result<serde_json::Value, Error> {
-        crate::output::parse(&self.response.body)
-    }
-
-    /// Gives a known address the id of its instance, for which there is no option.
-    pub(super) fn complete(&self, instance: &mut InstanceInput) {
-        let url = instance.url.parse::<TargetUrl>().map(|url| url.to_string());
-
-        if let Some(old) = self.view.instances.iter().find(|old| url.as_ref() == Ok(&old.url)) {
-            instance.id = old.id.parse().ok();
-        }
+    if let Some(old) = service.instances.iter().find(|old| url.as_ref() == Ok(&old.url)) {
+        instance.id = old.id.parse().ok();
     }
 }
 
@@ -85,7 +67,7 @@ mod tests {
         let began = source::instant();
         tokio::select! {
             () = refuses => panic!("the hub has left"),
-            read = ExistingService::read(&client, "demo") => assert!(matches!(read, Err(Error::Refused(_)))),
+            read = read(&client, "demo") => assert!(matches!(read, Err(Error::Refused(_)))),
         }
         assert!((timeout..timeout * 5).contains(&began.elapsed()), "{:?}", began.elapsed());
     }

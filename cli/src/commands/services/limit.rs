@@ -3,13 +3,12 @@
 use clap::ArgGroup;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::ServiceName;
-use hub_types::service::SettingsPatch;
+use hub_types::enums::ServiceMode;
+use hub_types::service::{RegisteredView, ServiceView, SettingsPatch};
 use message_hub_client::{Call, Client};
 
-use super::existing::ExistingService;
-use super::register::note_warnings;
 use super::service_path;
-use crate::{Failure, Output, completers, output};
+use crate::{Failure, Output, completers, output, owners};
 
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("limits").required(true).multiple(true)))]
@@ -44,8 +43,8 @@ impl Limit {
     }
 
     pub(super) async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
-        let before = ExistingService::parse(client.send(self.read_call()).await?)?;
-        if before.view.delivery.mode == "topic" {
+        let before: ServiceView = client.send(self.read_call()).await?.json()?;
+        if before.delivery.mode == ServiceMode::Topic.into_str() {
             return Err(Failure::Usage(format!(
                 "{} is a topic: set the limits of its subscribers",
                 self.name
@@ -53,22 +52,21 @@ impl Limit {
         }
 
         let response = client.send(self.change_call()).await?;
-        let registered = output::parse(&response.body)?;
-        note_warnings(&registered);
+        let registered: RegisteredView = response.json()?;
+        owners::print_warnings(&registered.warnings);
         if !output.is_table() {
             return output.raw(&response.body);
         }
 
-        let delivery = &registered["service"]["delivery"];
-        let limit =
-            |name: &str| delivery[name].as_u64().map_or_else(|| "none".to_owned(), |most| most.to_string());
+        let delivery = registered.service.delivery;
+        let limit = |most: Option<u32>| most.map_or_else(|| "none".to_owned(), |most| most.to_string());
         output::note(&format!(
             "the limits of {}: max_concurrency {}, rate_per_second {}, tenant_concurrency {}, min_concurrency {}",
             self.name,
-            limit("max_concurrency"),
-            limit("rate_per_second"),
-            limit("tenant_concurrency"),
-            limit("min_concurrency")
+            delivery.max_concurrency,
+            limit(delivery.rate_per_second),
+            limit(delivery.tenant_concurrency.map(u32::from)),
+            limit(delivery.min_concurrency.map(u32::from))
         ));
         Ok(())
     }

@@ -1,17 +1,19 @@
 //! `services`: registers the services that take messages, and shows how they are.
 
-use bytes::Bytes;
+use std::time::Duration;
+
 use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::{InstanceId, ServiceName};
 use message_hub_client::{Call, Client, push_query, segment};
+use serde::de::DeserializeOwned;
 
-use super::messages::PageArgs;
 use crate::args::ClientArgs;
-use crate::output::{self, Column};
+use crate::pages::PageArgs;
 use crate::watch::ListWatch;
-use crate::{Failure, Output, completers};
+use crate::{Failure, completers, output};
 
+mod backlog;
 mod deregister;
 mod existing;
 mod health;
@@ -20,6 +22,7 @@ mod owners;
 mod probe;
 mod register;
 mod secret;
+mod view;
 
 /// Register services, and see how they are.
 #[derive(Debug, clap::Args)]
@@ -123,7 +126,7 @@ impl Watch {
                 push_query(&mut path, name, value);
             }
         }
-        ListWatch { path, show: show_page }
+        ListWatch { path, show: view::show_page }
     }
 }
 
@@ -159,80 +162,11 @@ impl ActionArgs {
     }
 }
 
-const LIST: &[Column] = &[
-    ("NAME", "/name"),
-    ("STATUS", "/status"),
-    ("VERSION", "/version"),
-    ("PAUSED", "/paused"),
-    ("TAGS", "/tags"),
-    ("REVISION", "/revision"),
-    ("MODE", "/delivery/mode"),
-];
-
-const ITEM: &[Column] = &[
-    ("name", "/name"),
-    ("status", "/status"),
-    ("version", "/version"),
-    ("paused", "/paused"),
-    ("paused because", "/pause/reason"),
-    ("paused by", "/pause/by"),
-    ("comment", "/pause/comment"),
-    ("paused since", "/pause/since"),
-    ("delivery", "/delivery"),
-    ("retry", "/retry"),
-    ("health check", "/health_check"),
-    ("message types", "/message_types"),
-    ("tags", "/tags"),
-    ("label", "/label"),
-    ("metadata", "/metadata"),
-    ("revision", "/revision"),
-    ("created", "/created_at"),
-    ("updated", "/updated_at"),
-];
-
-const INSTANCES: &[Column] = &[
-    ("INSTANCE", "/id"),
-    ("URL", "/url"),
-    ("WEIGHT", "/weight"),
-    ("HEALTH", "/health"),
-    ("SINCE", "/health_since"),
-    ("MAINTENANCE", "/maintenance"),
-];
-
-const BACKLOG: &[Column] = &[
-    ("service", "/service"),
-    ("open", "/depth"),
-    ("bytes", "/bytes"),
-    ("in flight", "/in_flight"),
-    ("due or in flight", "/due"),
-    ("scheduled", "/scheduled"),
-    ("oldest", "/oldest"),
-    ("oldest age (s)", "/oldest_age_s"),
-    ("accepted", "/accepted_total"),
-    ("delivered", "/delivered_total"),
-    ("dead letters", "/dead_letters"),
-    ("open sagas", "/open_sagas"),
-    ("schedules", "/schedules"),
-];
-
-const FLOWS: &[Column] = &[
-    ("SENDER", "/sender_service"),
-    ("TENANT", "/tenant"),
-    ("WAITING", "/waiting"),
-    ("HELD BACK BY", "/waiting_for/reason"),
-];
-
-const BLOCKED_KEYS: &[Column] = &[
-    ("KEY", "/ordering_key"),
-    ("CAUSE", "/cause"),
-    ("SINCE", "/since"),
-    ("WAITING", "/waiting"),
-    ("ACTION", "/action"),
-];
-
 const BASE: &str = "/api/v1/services";
 /// Registers a service, or changes only what the body names.
 const REGISTER: &str = "/api/v1/services/register?operator=true";
+/// How long to wait for what a table shows besides the response.
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.client.client()?;
@@ -252,17 +186,10 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let call = build_call(&args.command)?;
     let response = client.send(call).await?;
     match &args.command {
-        Command::List { .. } => show_page(output, &response.body),
+        Command::List { .. } => view::show_page(output, &response.body),
         // Handled above.
         Command::Register(_) | Command::Limit(_) | Command::Watch(_) => Ok(()),
-        Command::Get(_) if output.is_table() => {
-            let mut service = output::parse(&response.body)?;
-            health::mark_unchecked(&mut service);
-            output::print_item(&service, ITEM)?;
-            owners::print_owned(&service)?;
-            output::print_list(&service, "/instances", INSTANCES)
-        }
-        Command::Get(_) => output.raw(&response.body),
+        Command::Get(_) => view::show_one(output, &response.body),
         Command::Health { name: None, cursor } => {
             health::show_list(&client, output, cursor.as_deref(), &response.body).await
         }
@@ -271,9 +198,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         }
         Command::Routes(service) => health::show_routes(&client, output, &service.name, &response.body).await,
         Command::Test(service) => probe::show(&client, output, &service.name, &response).await,
-        Command::Backlog(service) => show_backlog(&client, output, &service.name, &response.body).await,
-        Command::BlockedKeys(service) => show_blocked_keys(output, &service.name, &response.body),
-        Command::Flows(_) => show_flows(output, &response.body),
+        Command::Backlog(service) => backlog::show(&client, output, &service.name, &response.body).await,
+        Command::BlockedKeys(service) => backlog::show_blocked_keys(output, &service.name, &response.body),
+        Command::Flows(_) => backlog::show_flows(output, &response.body),
         Command::Unset(unset) => unset.show(output, &response),
         Command::Secret(secret) => secret.show(output, &response),
         Command::Deregister(removal) => {
@@ -284,8 +211,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             output::note(&format!("the hub has the heartbeat of {instance}"));
             Ok(())
         }
-        Command::Pause(change) => show_change(output, &response.body, &change.paused_notice()),
-        Command::Resume(change) => show_change(output, &response.body, &change.resumed_notice()),
+        Command::Pause(change) => view::show_change(output, &response.body, &change.paused_notice()),
+        Command::Resume(change) => view::show_change(output, &response.body, &change.resumed_notice()),
         Command::Retry(change) => {
             let name = &change.service.name;
             output::note(&format!(
@@ -296,30 +223,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-fn show_page(output: Output, body: &Bytes) -> Result<(), Failure> {
-    output.page(&health::for_output(output, body)?, LIST)
-}
-
-/// Says in one line what has changed. Programs and scripts get the whole service.
-fn show_change(output: Output, body: &Bytes, summary: &str) -> Result<(), Failure> {
-    if output.is_table() {
-        output::note(summary);
-    }
-    if output.is_on_screen() { Ok(()) } else { output.item(&health::for_output(output, body)?, ITEM) }
-}
-
-fn show_with_list(
-    output: Output,
-    body: &Bytes,
-    item: &[Column],
-    list: &str,
-    columns: &[Column],
-) -> Result<(), Failure> {
-    output.item(body, item)?;
-    if output.is_table() {
-        output.nested_list(body, list, columns)?;
-    }
-    Ok(())
+/// The response to a further call, if there is one. What the command was asked for is known without it.
+async fn fetch_optional<T: DeserializeOwned>(client: &Client, path: String) -> Option<T> {
+    client.within(DETAILS_TIMEOUT).send(Call::get(path)).await.ok()?.json().ok()
 }
 
 /// The path of a service, or of something below it.
@@ -369,44 +275,6 @@ fn build_call(command: &Command) -> Result<Call, Failure> {
         Command::Flows(service) => Call::get(service_path(&service.name, "/flows")),
         Command::Secret(secret) => secret.call()?,
     })
-}
-
-async fn show_backlog(
-    client: &Client,
-    output: Output,
-    name: &ServiceName,
-    body: &Bytes,
-) -> Result<(), Failure> {
-    output.item(body, BACKLOG)?;
-
-    if output.is_table() && output::parse(body)?["depth"] != 0 {
-        health::note_why_waiting(client, name).await;
-    }
-    Ok(())
-}
-
-fn show_flows(output: Output, body: &Bytes) -> Result<(), Failure> {
-    output.page(body, FLOWS)?;
-
-    if output::parse(body)?["estimated"] == true {
-        output::note("these are estimates from a sample, which misses small flows");
-    }
-    Ok(())
-}
-
-fn show_blocked_keys(output: Output, name: &ServiceName, body: &Bytes) -> Result<(), Failure> {
-    output.page(body, BLOCKED_KEYS)?;
-
-    let list = output::parse(body)?;
-    if list["more"] == true {
-        output::note("more keys are blocked; these have been blocked the longest");
-    }
-    if list["items"].as_array().into_iter().flatten().any(|key| key["cause"] == "dead_letter") {
-        output::note(&format!(
-            "once the cause is fixed, replay all in order: message-hub dead-letters replay --service {name}"
-        ));
-    }
-    Ok(())
 }
 
 #[cfg(test)]

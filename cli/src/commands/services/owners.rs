@@ -1,20 +1,32 @@
 //! Who has set the settings of a service: shows that, and gives an operator's settings back with
 //! `services unset`.
 
+use std::collections::BTreeMap;
+
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap_complete::ArgValueCompleter;
 use hub_core::id::{InstanceId, ServiceName};
-use hub_types::service::{Setting, SettingsPatch};
+use hub_types::service::{RegisteredView, ServiceView, Setting, SettingsPatch};
 use message_hub_client::{Answer, Call, Client};
 use serde_json::{Value, json};
 
-use super::existing::ExistingService;
-use super::register::note_warnings;
-use super::{INSTANCES, REGISTER, service_path};
-use crate::output::Column;
-use crate::{Failure, Output, completers, output};
+use super::view::print_instances;
+use super::{REGISTER, service_path};
+use crate::output::{self, Column, joined, json_cell};
+use crate::owners::print_warnings;
+use crate::{Failure, Output, completers};
 
-const COLUMNS: &[Column] = &[("SETTING", "/setting"), ("VALUE", "/value"), ("SET BY", "/owner")];
+struct SettingRow {
+    name: String,
+    value: String,
+    owner: String,
+}
+
+const COLUMNS: &[Column<SettingRow>] = &[
+    ("SETTING", |row| row.name.clone()),
+    ("VALUE", |row| row.value.clone()),
+    ("SET BY", |row| row.owner.clone()),
+];
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  message-hub services unset demo delivery.max_concurrency")]
@@ -49,7 +61,7 @@ impl Unset {
         id: &InstanceId,
     ) -> Result<(), Failure> {
         let name = &self.name;
-        let view = ExistingService::parse(client.send(Call::get(service_path(name, ""))).await?)?.view;
+        let view: ServiceView = client.send(Call::get(service_path(name, ""))).await?.json()?;
         let instance = view.instances.iter().find(|instance| instance.id == id.as_str());
         let instance = instance.ok_or_else(|| Failure::Usage(format!("{name} has no instance {id}")))?;
 
@@ -58,32 +70,47 @@ impl Unset {
         if !output.is_table() {
             return output.raw(&response.body);
         }
-        output::print_list(&output::parse(&response.body)?, "/service/instances", INSTANCES)
+        print_instances(&response.json::<RegisteredView>()?.service)
     }
 
     /// Shows the values that apply now.
     pub(super) fn show(&self, output: Output, response: &Answer) -> Result<(), Failure> {
-        let registered = output::parse(&response.body)?;
-        note_warnings(&registered);
+        let registered: RegisteredView = response.json()?;
+        print_warnings(&registered.warnings);
         if !output.is_table() {
             return output.raw(&response.body);
         }
-        print_settings(&registered["service"], self.settings.iter().map(|setting| setting.name()))
+        print_settings(&registered.service, self.settings.iter().map(|setting| setting.name()))
     }
 }
 
 /// Lists the settings that have an owner, if there are any.
-pub(super) fn print_owned(service: &Value) -> Result<(), Failure> {
-    match service["owners"].as_object().filter(|owners| !owners.is_empty()) {
-        Some(owners) => print_settings(service, owners.keys().map(String::as_str)),
-        None => Ok(()),
-    }
+pub(super) fn print_owned(service: &ServiceView) -> Result<(), Failure> {
+    print_settings(service, service.owners.iter().flat_map(BTreeMap::keys).map(String::as_str))
 }
 
-fn print_settings<'a>(service: &Value, names: impl Iterator<Item = &'a str>) -> Result<(), Failure> {
+/// The hub names settings by their place in the JSON of a service, such as `retry.cap_ms`.
+fn print_settings<'a>(service: &ServiceView, names: impl Iterator<Item = &'a str>) -> Result<(), Failure> {
+    // Metadata can be JSON that `Value` cannot hold, such as `1e400`.
+    let mut fields = json!(ServiceView { metadata: None, overridden: BTreeMap::new(), ..service.clone() });
+    fields[Setting::Metadata.name()] = json_cell(service.metadata.as_deref()).into();
+
     let row = |name: &str| {
-        let value = name.split('.').fold(service, |object, key| &object[key]);
-        json!({"setting": name, "value": value, "owner": service["owners"][name].as_str().unwrap_or("default")})
+        let owner = service.owners.as_ref().and_then(|owners| owners.get(name));
+        SettingRow {
+            name: name.to_owned(),
+            value: value_cell(name.split('.').fold(&fields, |object, key| &object[key])),
+            owner: owner.map_or("default", String::as_str).to_owned(),
+        }
     };
-    output::print_list(&names.map(row).collect(), "", COLUMNS)
+    output::print_list(&names.map(row).collect::<Vec<_>>(), COLUMNS)
+}
+
+fn value_cell(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => joined(items.iter().map(value_cell)),
+        other => other.to_string(),
+    }
 }

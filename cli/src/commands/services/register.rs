@@ -4,18 +4,25 @@ use hub_core::id::ServiceName;
 use hub_core::registry::{TargetUrl, needs_push};
 use hub_types::enums::{DeliveryMode, HealthCheckKind, KeyOrdering};
 use hub_types::service::{
-    DeliveryInput, HealthCheckInput, InstanceInput, RegistrationInput, ServiceSettings, Setting,
-    SettingsPatch,
+    DeliveryInput, HealthCheckInput, InstanceInput, InstanceView, RegisteredView, RegistrationInput,
+    ServiceSettings, ServiceView, Setting, SettingsPatch,
 };
 use message_hub_client::{Answer, Call, Client};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 use url::Url;
 
-use super::existing::ExistingService;
-use super::health::mark_unchecked;
-use super::{INSTANCES, REGISTER};
+use super::view::print_instances;
+use super::{REGISTER, existing};
 use crate::arg_parsers::{self, Addresses, json_text, one_of, saturate};
-use crate::{Failure, Output, output, time_args};
+use crate::output::{self, Column, optional};
+use crate::{Failure, Output, owners, time_args};
+
+const ITEM: &[Column<RegisteredView>] = &[
+    ("service", |registered| registered.service.name.clone()),
+    ("revision", |registered| registered.revision.to_string()),
+    ("secret", |registered| optional(registered.secret.as_ref())),
+];
 
 /// Register a service, or change what you name.
 #[derive(Debug, clap::Args)]
@@ -80,10 +87,24 @@ pub(super) struct Register {
     if_match: Option<u64>,
 }
 
-/// Prints the warnings in the response to a registration.
-pub(super) fn note_warnings(registered: &Value) {
-    for warning in registered["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        output::note(&format!("warning: {warning}"));
+/// The name and the addresses in a registration, which may come from a file.
+#[derive(Default, Deserialize)]
+struct Requested {
+    name: String,
+    url: Option<String>,
+    instances: Option<Vec<RequestedInstance>>,
+}
+
+#[derive(Deserialize)]
+struct RequestedInstance {
+    url: String,
+}
+
+impl Requested {
+    /// The addresses as the hub writes them.
+    fn addresses(&self) -> Vec<String> {
+        let urls = self.instances.iter().flatten().map(|instance| &instance.url).chain(&self.url);
+        urls.filter_map(|url| url.parse::<TargetUrl>().ok()).map(|url| url.to_string()).collect()
     }
 }
 
@@ -92,24 +113,22 @@ impl Register {
     pub(super) async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
         let body = self.body()?;
         // The hub says what is wrong with a body that cannot be read.
-        let requested = output::parse(body.as_bytes()).unwrap_or_default();
-        let before = ExistingService::read(client, requested["name"].as_str().unwrap_or_default()).await?;
+        let requested: Requested = serde_json::from_str(&body).unwrap_or_default();
+        let before = existing::read(client, &requested.name).await?;
         let call = match &before {
             Some(before) if self.file.is_none() => self.change_call(before),
             _ => self.call_with_body(body),
         };
 
         let response = client.send(call).await?;
-        let registered = output::parse(&response.body)?;
+        let registered: RegisteredView = response.json()?;
         show(output, &response, &registered)?;
-        note_warnings(&registered);
+        owners::print_warnings(&registered.warnings);
 
-        let before = before.map(|before| before.to_json()).transpose()?;
-        let service = &registered["service"];
         if output.is_table() {
-            let added =
-                before.and_then(|before| added_instance_notice(&before, service, &addresses(&requested)));
-            let steps = [destinations(&requested, service), added, next_step(&registered)];
+            let (service, addresses) = (&registered.service, requested.addresses());
+            let added = before.and_then(|before| added_instance_notice(&before, service, &addresses));
+            let steps = [destinations(&addresses, service), added, next_step(&registered)];
             steps.iter().flatten().for_each(|step| output::note(step));
         }
         Ok(())
@@ -121,7 +140,7 @@ impl Register {
     }
 
     /// The call that changes a service, whose instances keep their ids.
-    fn change_call(&self, before: &ExistingService) -> Call {
+    fn change_call(&self, before: &ServiceView) -> Call {
         let mut patch = SettingsPatch { set: self.settings(), ..SettingsPatch::default() };
         if self.mode == Some(DeliveryMode::Pull) {
             let push_only = Setting::ALL.iter().copied().filter(|setting| needs_push(*setting));
@@ -129,7 +148,7 @@ impl Register {
         }
 
         let mut input = self.input();
-        input.instances.iter_mut().for_each(|instance| before.complete(instance));
+        input.instances.iter_mut().for_each(|instance| existing::complete(before, instance));
         let mut body = patch.to_json();
         body["name"] = json!(input.name);
         body["instances"] = json!(input.instances);
@@ -194,80 +213,60 @@ impl Register {
     }
 }
 
-/// The instances of a service or a registration.
-fn instances(service: &Value) -> &[Value] {
-    service.get("instances").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
-}
-
 /// Shows the service as it is registered now.
-fn show(output: Output, response: &Answer, registered: &Value) -> Result<(), Failure> {
+fn show(output: Output, response: &Answer, registered: &RegisteredView) -> Result<(), Failure> {
+    output.item(&response.body, ITEM)?;
     if output.is_table() {
-        let mut shown = registered.clone();
-        if let Some(service) = shown.get_mut("service") {
-            mark_unchecked(service);
-        }
-        let columns = [("service", "/service/name"), ("revision", "/revision"), ("secret", "/secret")];
-        output::print_item(&shown, &columns)?;
-        output::print_list(&shown, "/service/instances", INSTANCES)?;
-    } else {
-        output.raw(&response.body)?;
+        print_instances(&registered.service)?;
     }
-    if registered.get("secret").is_some_and(|secret| !secret.is_null()) {
+    if registered.secret.is_some() {
         output::note("the secret signs deliveries; it is shown only now");
     }
     Ok(())
 }
 
-/// The addresses in a registration, as the hub writes them.
-fn addresses(requested: &Value) -> Vec<String> {
-    let urls = instances(requested).iter().map(|instance| instance.get("url")).chain([requested.get("url")]);
-    let urls = urls.flatten().filter_map(|url| url.as_str()?.parse::<TargetUrl>().ok());
-    urls.map(|url| url.to_string()).collect()
-}
-
 /// The full URLs that the hub calls: it adds the path of deliveries to each address.
-fn destinations(requested: &Value, service: &Value) -> Option<String> {
-    let path = service.pointer("/delivery/path")?.as_str()?;
-    let urls: Vec<String> = addresses(requested).iter().map(|address| format!("{address}{path}")).collect();
+fn destinations(addresses: &[String], service: &ServiceView) -> Option<String> {
+    let urls: Vec<_> =
+        addresses.iter().map(|address| format!("{address}{}", service.delivery.path)).collect();
     (!urls.is_empty()).then(|| format!("deliveries go to {}", urls.join(", ")))
 }
 
 /// Says that the service has one more instance: a corrected address does not replace the wrong one. `named`
 /// are the addresses that the command gave.
-fn added_instance_notice(before: &Value, service: &Value, named: &[String]) -> Option<String> {
-    let text = |instance: &Value, field: &str| instance.get(field).and_then(Value::as_str).map(str::to_owned);
-    let old = instances(before);
-    let all = instances(service);
-    let is_new = |instance: &Value| old.iter().all(|old| old.get("id") != instance.get("id"));
-    let other = old.iter().find(|old| text(old, "url").is_some_and(|url| !named.contains(&url)))?;
-    let remove = format!("message-hub services deregister {} --instance", text(service, "name")?);
-    match all.len() {
-        _ if !all.iter().any(is_new) => None,
-        2 => Some(format!("added a second instance; to remove the other: {remove} {}", text(other, "id")?)),
+fn added_instance_notice(before: &ServiceView, service: &ServiceView, named: &[String]) -> Option<String> {
+    let is_new = |instance: &InstanceView| before.instances.iter().all(|old| old.id != instance.id);
+    let other = before.instances.iter().find(|old| !named.contains(&old.url))?;
+    let remove = format!("message-hub services deregister {} --instance", service.name);
+
+    match service.instances.len() {
+        _ if !service.instances.iter().any(is_new) => None,
+        2 => Some(format!("added a second instance; to remove the other: {remove} {}", other.id)),
         count => Some(format!("the service has {count} instances now; to remove one: {remove} ID")),
     }
 }
 
 /// What to do after a registration: start the heartbeats that the hub expects, or test a new service.
-fn next_step(registered: &Value) -> Option<String> {
-    let name = registered.pointer("/service/name")?.as_str()?;
-    if registered.pointer("/service/delivery/mode").is_some_and(|mode| mode == "pull") {
+fn next_step(registered: &RegisteredView) -> Option<String> {
+    let ServiceView { name, delivery, health_check, .. } = &registered.service;
+    if delivery.mode == DeliveryMode::Pull.into_str() {
         return Some(format!("to get its messages: message-hub messages receive {name}"));
     }
-    let check = registered.pointer("/service/health_check")?;
-    if check.get("kind")? == "ttl" {
-        let seconds = check.get("interval_s")?;
+    if health_check.kind == HealthCheckKind::Ttl.into_str() {
+        let seconds = health_check.interval_s;
         return Some(format!(
             "each instance must send a heartbeat every {seconds} s: message-hub services heartbeat {name} ID"
         ));
     }
-    registered.get("secret")?.as_str().map(|_| format!("to test it: message-hub services test {name}"))
+    registered.secret.is_some().then(|| format!("to test it: message-hub services test {name}"))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
-    use crate::testing::arguments;
+    use crate::testing::{arguments, service_view};
 
     fn parsed(more: &[&str]) -> Result<Register, clap::Error> {
         arguments(&[&["demo", "http://a:1"][..], more].concat())
@@ -292,15 +291,24 @@ mod tests {
     #[test]
     fn the_url_of_deliveries_is_told_in_full() {
         let requested = json!({"name": "demo", "instances": [{"url": "http://localhost:9000/messages/"}]});
-        let notice = destinations(&requested, &json!({"delivery": {"path": "/messages"}})).unwrap();
+        let addresses = serde_json::from_value::<Requested>(requested).unwrap().addresses();
+        let notice =
+            destinations(&addresses, &service_view(&json!({"delivery": {"path": "/messages"}}))).unwrap();
         assert_eq!(notice, "deliveries go to http://localhost:9000/messages/messages");
     }
 
     #[test]
     fn a_corrected_address_adds_an_instance_and_says_so() {
         let service = |ports: &[u16]| {
-            let instance = |port| json!({"id": format!("a-{port}"), "url": format!("http://a:{port}")});
-            json!({"name": "demo", "instances": ports.iter().map(instance).collect::<Vec<_>>()})
+            let instance = |port| {
+                json!({
+                    "id": format!("a-{port}"), "url": format!("http://a:{port}"), "weight": 100, "health": "passing",
+                    "maintenance": false, "health_since": "2026-11-23T08:00:00Z", "registered_at": "2026-11-23T08:00:00Z",
+                })
+            };
+            service_view(
+                &json!({"name": "demo", "instances": ports.iter().map(instance).collect::<Vec<_>>()}),
+            )
         };
         let notice = |before, now, named: &[&str]| {
             let named: Vec<String> = named.iter().map(|url| (*url).to_owned()).collect();
@@ -317,8 +325,14 @@ mod tests {
     #[test]
     fn a_registration_ends_with_the_next_step() {
         let step = |kind: &str, secret: Option<&str>| {
-            let check = json!({"kind": kind, "interval_s": 10});
-            next_step(&json!({"service": {"name": "demo", "health_check": check}, "secret": secret}))
+            let service =
+                service_view(&json!({"name": "demo", "health_check": {"kind": kind, "interval_s": 10}}));
+            next_step(&RegisteredView {
+                service,
+                revision: 1,
+                secret: secret.map(str::to_owned),
+                warnings: Vec::new(),
+            })
         };
         assert!(step("none", Some("whsec_x")).unwrap().ends_with("services test demo"));
         assert_eq!(step("http", None), None, "it was registered before");

@@ -1,11 +1,12 @@
 //! `services secret`: the secret that signs deliveries.
 
 use clap::Subcommand;
-use message_hub_client::{Answer, Call, SecretInput};
+use hub_types::service::{SecretInput, SecretView};
+use message_hub_client::{Answer, Call};
 use serde_json::{Map, Value, json};
 
 use super::{Name, service_path};
-use crate::output::{self, Column};
+use crate::output::{self, Column, optional};
 use crate::{Failure, Output, arg_parsers};
 
 /// Change the secret that signs deliveries to a service.
@@ -27,8 +28,11 @@ enum Command {
     },
 }
 
-const ITEM: &[Column] =
-    &[("secret", "/secret"), ("old one valid until", "/previous_valid_until"), ("revision", "/revision")];
+const ITEM: &[Column<SecretView>] = &[
+    ("secret", |view| view.secret.clone()),
+    ("old one valid until", |view| optional(view.previous_valid_until)),
+    ("revision", |view| view.revision.to_string()),
+];
 
 impl Secret {
     pub(super) fn call(&self) -> Result<Call, Failure> {
@@ -41,13 +45,17 @@ impl Secret {
 
     /// Prints the secret only if the hub has made it.
     pub(super) fn show(&self, output: Output, response: &Answer) -> Result<(), Failure> {
-        if let Command::Rotate { secret_file: Some(_), .. } = self.command {
-            let mut fields: Map<String, Value> = response.json()?;
-            fields.remove("secret");
-            return output.item(&Value::from(fields).to_string().into(), ITEM);
+        if let Command::Rotate { secret_file: None, .. } = self.command {
+            output.item(&response.body, ITEM)?;
+            output::note("the secret is shown only now: give it to the service before the old one expires");
+            return Ok(());
         }
-        output.item(&response.body, ITEM)?;
-        output::note("the secret is shown only now: give it to the service before the old one expires");
-        Ok(())
+        if output.is_table() {
+            return output::print_item(&SecretView { secret: String::new(), ..response.json()? }, ITEM);
+        }
+
+        let mut fields: Map<String, Value> = response.json()?;
+        fields.remove("secret");
+        output.raw(&Value::from(fields).to_string().into())
     }
 }

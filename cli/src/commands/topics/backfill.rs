@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use hub_core::time::Timestamp;
-use hub_core::topic::SubscriptionValues;
+use hub_types::topic::{BackfillPreview, BackfillView, SubscriptionPatch, SubscriptionView, TopicView};
 use indicatif::ProgressBar;
-use message_hub_client::{BackfillPreview, BackfillView, Call, Client, SubscriptionView, TopicView};
-use serde_json::{Value, json};
+use message_hub_client::{Call, Client};
 
 use super::SubscriptionName;
 use crate::watch::is_transient;
@@ -34,15 +33,13 @@ pub(super) struct Args {
 }
 
 impl Args {
-    /// The patch with these filters.
-    pub(super) fn add_to(&self, filters: &SubscriptionValues) -> Value {
-        let mut body = json!(filters);
-        if let Some(since) = self.since {
-            body["since"] = json!(since);
-            body["rate_per_second"] = json!(self.rate);
-            body["dry_run"] = json!(self.dry_run);
+    pub(super) fn add_to(&self, filters: SubscriptionPatch) -> SubscriptionPatch {
+        SubscriptionPatch {
+            since: self.since,
+            rate_per_second: self.rate,
+            dry_run: self.dry_run.then_some(true),
+            ..filters
         }
-        body
     }
 }
 

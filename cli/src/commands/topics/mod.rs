@@ -2,20 +2,44 @@
 
 mod backfill;
 
+use std::collections::BTreeMap;
+
 use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::ServiceName;
-use hub_core::topic::SubscriptionValues;
+use hub_types::topic::{SubscriptionPatch, SubscriptionView, TopicView};
 use hyper::StatusCode;
-use message_hub_client::{Answer, Call, SubscriptionView, TopicPage, TopicView};
+use message_hub_client::{Answer, Call};
 use serde_json::json;
 
-use super::messages::PageArgs;
 use crate::args::ClientArgs;
-use crate::{Failure, Output, arg_parsers, completers, name_use, output, owners};
+use crate::output::{self, Column, joined, optional};
+use crate::pages::PageArgs;
+use crate::{Failure, Output, arg_parsers, completers, name_use, owners};
 
 const BASE: &str = "/api/v1/topics";
-const SUBSCRIPTION_TITLES: [&str; 4] = ["SUBSCRIBER", "TYPES", "METADATA", "SET BY"];
+
+const LIST: &[Column<TopicView>] = &[
+    ("TOPIC", |topic| topic.name.clone()),
+    ("PAUSED", |topic| topic.paused.to_string()),
+    ("SUBSCRIBERS", |topic| joined(topic.subscriptions.iter().map(|one| &one.service))),
+];
+
+const ITEM: &[Column<TopicView>] = &[
+    ("topic", |topic| topic.name.clone()),
+    ("label", |topic| optional(topic.label.as_ref())),
+    ("paused", |topic| topic.paused.to_string()),
+    ("created", |topic| topic.created_at.to_string()),
+];
+
+const SUBSCRIPTIONS: &[Column<SubscriptionView>] = &[
+    ("SUBSCRIBER", |one| one.service.clone()),
+    ("TYPES", |one| if one.message_types.is_empty() { "*".to_owned() } else { joined(&one.message_types) }),
+    ("METADATA", |one| {
+        joined(one.metadata.iter().map(|(name, values)| format!("{name}={}", values.join("|"))))
+    }),
+    ("SET BY", |one| owners::describe(one.owners.as_ref())),
+];
 
 /// Create topics, and subscribe services to them.
 #[derive(Debug, clap::Args)]
@@ -131,7 +155,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         Command::List(page) => {
             let mut path = BASE.to_owned();
             page.push(&mut path);
-            show_page(output, &client.send(Call::get(path)).await?)
+            output.page(&client.send(Call::get(path)).await?.body, LIST)
         }
         Command::Delete { name, force, yes } => {
             let topic = &name.topic;
@@ -147,7 +171,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             Ok(())
         }
         Command::Subscribe { name, types, metadata, backfill } => {
-            let body = backfill.add_to(&filters(&types, metadata));
+            let body = json!(backfill.add_to(filters(&types, metadata)));
             let response = client.send(Call::patch(name.path()).json(body.to_string())).await?;
 
             let subscription = show_subscription(output, &response)?;
@@ -165,29 +189,29 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-fn filters(types: &[String], entries: Vec<(String, String)>) -> SubscriptionValues {
-    let mut filters = SubscriptionValues::default();
-    if !types.is_empty() {
-        filters.message_types = Some(arg_parsers::split_list(types).into_iter().map(str::to_owned).collect());
-    }
+fn filters(types: &[String], entries: Vec<(String, String)>) -> SubscriptionPatch {
+    let mut metadata = BTreeMap::<_, Option<Vec<_>>>::new();
     for (name, value) in entries {
-        filters.metadata.entry(name).or_default().push(value);
+        metadata.entry(name).or_default().get_or_insert_default().push(value);
     }
-    filters
+
+    SubscriptionPatch {
+        message_types: (!types.is_empty())
+            .then(|| arg_parsers::split_list(types).into_iter().map(str::to_owned).collect()),
+        metadata: (!metadata.is_empty()).then_some(metadata),
+        ..SubscriptionPatch::default()
+    }
 }
 
 fn show_subscription(output: Output, response: &Answer) -> Result<SubscriptionView, Failure> {
     let subscription: SubscriptionView = response.json()?;
-    output.rows(&SUBSCRIPTION_TITLES, &[subscription_row(&subscription)], &response.json()?)?;
+    output.list(std::slice::from_ref(&subscription), SUBSCRIPTIONS, &response.json()?)?;
     owners::print_warnings(&subscription.warnings);
     Ok(subscription)
 }
 
 fn show(output: Output, response: &Answer) -> Result<(), Failure> {
-    output.item(
-        &response.body,
-        &[("topic", "/name"), ("label", "/label"), ("paused", "/paused"), ("created", "/created_at")],
-    )?;
+    output.item(&response.body, ITEM)?;
     if !output.is_table() {
         return Ok(());
     }
@@ -197,7 +221,7 @@ fn show(output: Output, response: &Answer) -> Result<(), Failure> {
             "nobody gets its publications yet: message-hub topics subscribe {name} SERVICE"
         ));
     }
-    output::nested_table(SUBSCRIPTION_TITLES, subscriptions.iter().map(subscription_row).collect())?;
+    output::print_list(&subscriptions, SUBSCRIPTIONS)?;
 
     for SubscriptionView { service, .. } in subscriptions.iter().filter(|one| one.denied) {
         output::note(&format!(
@@ -206,28 +230,4 @@ fn show(output: Output, response: &Answer) -> Result<(), Failure> {
     }
     subscriptions.iter().filter_map(backfill::describe).for_each(|line| output::note(&line));
     Ok(())
-}
-
-fn show_page(output: Output, response: &Answer) -> Result<(), Failure> {
-    if !output.is_table() {
-        return output.page(&response.body, &[]);
-    }
-    let TopicPage { items, next_cursor } = response.json()?;
-    let summary = |topic: &TopicView| {
-        let subscribers: Vec<_> = topic.subscriptions.iter().map(|one| &one.service).collect();
-        json!({ "name": topic.name, "paused": topic.paused, "subscribers": subscribers })
-    };
-    let page = json!({ "items": items.iter().map(summary).collect::<Vec<_>>(), "next_cursor": next_cursor });
-    output.page(
-        &page.to_string().into(),
-        &[("TOPIC", "/name"), ("PAUSED", "/paused"), ("SUBSCRIBERS", "/subscribers")],
-    )
-}
-
-fn subscription_row(subscription: &SubscriptionView) -> Vec<String> {
-    let SubscriptionView { service, message_types, metadata, .. } = subscription;
-    let types = if message_types.is_empty() { "*".to_owned() } else { message_types.join(", ") };
-    let entries: Vec<_> =
-        metadata.iter().map(|(name, values)| format!("{name}={}", values.join("|"))).collect();
-    vec![service.clone(), types, entries.join(", "), owners::describe(subscription.owners.as_ref())]
 }

@@ -7,7 +7,8 @@ use crate::time::Timestamp;
 
 /// Why to set a mode, and for how long.
 #[skip_serializing_none]
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"reason": "the provider is down"})))]
 pub struct ModeInput {
@@ -19,7 +20,8 @@ pub struct ModeInput {
 }
 
 /// Why to reset a breaker, or to return it to automatic mode.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"reason": "deployed the fix"})))]
 pub struct ResetInput {

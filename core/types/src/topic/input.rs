@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use crate::time::Timestamp;
 
 /// A topic to create.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"label": "shop"})))]
 pub struct TopicInput {
@@ -36,6 +37,28 @@ pub struct SubscriptionInput {
     pub label: Option<String>,
     /// Starts a backfill: the subscriber also gets the stored publications that were accepted at this time or
     /// later, unless it has had them. Needs the scope `topics:manage`.
+    pub since: Option<Timestamp>,
+    /// With `since`: the maximum rate of the backfill; default 1,000.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
+    pub rate_per_second: Option<u32>,
+    /// Change nothing, and show the subscription as it would be. With `since`, count the publications, too.
+    pub dry_run: Option<bool>,
+}
+
+/// Some fields of a subscription. `null` gives a field back.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"metadata": {"region": ["eu"]}})))]
+pub struct SubscriptionPatch {
+    /// Patterns of message types, in which `*` stands for any characters; all types if empty.
+    #[cfg_attr(feature = "openapi", schema(max_items = 100))]
+    pub message_types: Option<Vec<String>>,
+    /// The values that each named entry of the metadata may have. The filters of other names stay.
+    pub metadata: Option<BTreeMap<String, Option<Vec<String>>>>,
+    /// `true`: the subscription lasts even if the other owners end theirs. It is implied for a new one.
+    pub subscribed: Option<bool>,
+    /// Starts a backfill with the filters that apply. Needs the scope `topics:manage`.
     pub since: Option<Timestamp>,
     /// With `since`: the maximum rate of the backfill; default 1,000.
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]

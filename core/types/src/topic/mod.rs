@@ -3,5 +3,5 @@
 mod input;
 mod view;
 
-pub use input::{SubscriptionInput, TopicInput};
+pub use input::{SubscriptionInput, SubscriptionPatch, TopicInput};
 pub use view::{BackfillPreview, BackfillView, SubscriptionValues, SubscriptionView, TopicPage, TopicView};

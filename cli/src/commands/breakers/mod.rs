@@ -1,19 +1,21 @@
 //! `breakers`: which targets get no deliveries and why, and the changes that operators make.
 
+mod view;
+
 use clap::Subcommand;
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
-use message_hub_client::{
-    Answer, BreakerConfigInput, BreakerInput, Call, ModeInput, ResetInput, push_query, segment,
-};
-use serde_json::{Value, json};
+use hub_types::breaker::{BreakerConfigInput, BreakerInput, BreakerView, ModeInput, ResetInput, StateView};
+use message_hub_client::{Call, push_query, segment};
+use serde_json::json;
 
-use super::messages::PageArgs;
+use self::view::{CHANGED, EVENTS, ITEM, LIST};
 use crate::arg_parsers::{json_text, saturate};
 use crate::args::ClientArgs;
-use crate::output::Column;
+use crate::output::optional;
+use crate::pages::PageArgs;
 use crate::watch::ListWatch;
-use crate::{Failure, Output, note, time_args};
+use crate::{Failure, note, time_args};
 
 /// Show and control circuit breakers.
 #[derive(Debug, clap::Args)]
@@ -162,103 +164,6 @@ impl SettingsArgs {
 
 const BASE: &str = "/api/v1/circuit-breakers";
 
-const LIST: &[Column] = &[
-    ("SERVICE", "/service"),
-    ("STATE", "/effective_state"),
-    ("RETRY AT", "/retry_at"),
-    ("MODE", "/mode"),
-    ("UNTIL", "/mode_until"),
-    ("TRIPS", "/trip_count"),
-    ("LAST FAILURE", "/last_failure_time"),
-    ("REASON", "/reason"),
-    ("EPOCH", "/epoch"),
-];
-
-const ITEM: &[Column] = &[
-    ("service", "/service"),
-    ("state", "/state"),
-    ("effective state", "/effective_state"),
-    ("retry at", "/retry_at"),
-    ("opened at", "/opened_at"),
-    ("mode", "/mode"),
-    ("mode until", "/mode_until"),
-    ("by", "/actor"),
-    ("reason", "/reason"),
-    ("failures", "/failure_count"),
-    ("trips", "/trip_count"),
-    ("last failure", "/last_failure_time"),
-    ("last success", "/last_success_time"),
-    ("votes counted at", "/decide_at"),
-    ("probe by node", "/probe/node_id"),
-    ("probe until", "/probe/lease_until"),
-    ("live failures", "/live_failure_count"),
-    ("waiting", "/backlog/waiting"),
-    ("in flight", "/backlog/in_flight"),
-    ("oldest", "/backlog/oldest"),
-    ("epoch", "/epoch"),
-    ("own settings", "/config/own"),
-    ("failure threshold", "/config/failure_threshold"),
-    ("window (s)", "/config/window_s"),
-    ("min calls", "/config/min_calls"),
-    ("failure rate", "/config/failure_rate"),
-    ("slow (ms)", "/config/slow_ms"),
-    ("slow rate", "/config/slow_rate"),
-    ("success threshold", "/config/success_threshold"),
-    ("reset timeout (s)", "/config/reset_timeout_s"),
-    ("max open (s)", "/config/max_open_s"),
-];
-
-/// What a script gets after a change of the state or the mode.
-const CHANGED: &[Column] = &[
-    ("service", "/service"),
-    ("state", "/state"),
-    ("effective state", "/effective_state"),
-    ("mode", "/mode"),
-    ("mode until", "/mode_until"),
-    ("epoch", "/epoch"),
-];
-
-const WINDOWS: &[Column] = &[
-    ("NODE", "/node_id"),
-    ("WINDOW", "/status"),
-    ("CALLS", "/counts/calls"),
-    ("FAILURES", "/counts/failures"),
-    ("SLOW", "/counts/slow"),
-    ("IN A ROW", "/counts/consecutive"),
-    ("UNHEALTHY", "/unhealthy"),
-    ("SINCE", "/since"),
-    ("LAST SUCCESS", "/last_success_time"),
-    ("LAST FAILURE", "/last_failure_time"),
-    ("AT A TIME", "/limit"),
-    ("LEAVES ALONE", "/resting/0/instance"),
-    ("UNTIL", "/resting/0/until"),
-];
-
-const VOTES: &[Column] = &[
-    ("NODE", "/node_id"),
-    ("SAYS", "/stand"),
-    ("CAUSE", "/cause"),
-    ("SINCE", "/since"),
-    ("SAID AT", "/at"),
-    ("CALLS", "/counts/calls"),
-    ("FAILURES", "/counts/failures"),
-    ("SLOW", "/counts/slow"),
-    ("IN A ROW", "/counts/consecutive"),
-];
-
-const EVENTS: &[Column] = &[
-    ("AT", "/at"),
-    ("FROM", "/from"),
-    ("TO", "/to"),
-    ("WHY", "/why"),
-    ("MODE", "/mode"),
-    ("BY", "/by"),
-    ("NODE", "/node_id"),
-    ("ACTOR", "/actor"),
-    ("REASON", "/reason"),
-    ("EPOCH", "/epoch"),
-];
-
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.client.client()?;
     let output = args.client.output();
@@ -283,16 +188,15 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
                     output.item(&response.body, CHANGED)
                 }
             }
-            None => show_breaker(output, &response),
+            None => view::show_one(output, &response.body),
         },
     }
 }
 
 /// What an operator's change did, and what comes next, in one line; `None` if the command changes nothing.
-fn describe_change(command: &Command, breaker: &Value) -> Option<String> {
-    let text = |field: &str| breaker.get(field).and_then(Value::as_str).unwrap_or_default();
+fn describe_change(command: &Command, breaker: &BreakerView) -> Option<String> {
     let held = |OverrideArgs { service, .. }: &OverrideArgs, how: &str| {
-        let until = text("mode_until");
+        let until = optional(breaker.mode_until);
         format!(
             "the breaker of {service} {how} until {until}. To end this: message-hub breakers auto {service}"
         )
@@ -303,7 +207,7 @@ fn describe_change(command: &Command, breaker: &Value) -> Option<String> {
             "the breaker of {service} is closed and lets all messages through. If they fail again, see why: message-hub services \
              test {service}"
         ),
-        Command::Auto(ChangeArgs { service, .. }) if text("state") == "closed" => {
+        Command::Auto(ChangeArgs { service, .. }) if breaker.state.parse() == Ok(StateView::Closed) => {
             format!("the breaker of {service} decides again. It is closed, and opens if deliveries fail")
         }
         Command::Auto(ChangeArgs { service, .. }) => format!(
@@ -322,15 +226,6 @@ fn describe_change(command: &Command, breaker: &Value) -> Option<String> {
             )
         }
     })
-}
-
-fn show_breaker(output: Output, response: &Answer) -> Result<(), Failure> {
-    output.item(&response.body, ITEM)?;
-    if output.is_table() {
-        output.nested_list(&response.body, "/windows", WINDOWS)?;
-        output.nested_list(&response.body, "/votes", VOTES)?;
-    }
-    Ok(())
 }
 
 fn build_call(command: &Command) -> Result<Call, Failure> {
@@ -393,7 +288,7 @@ fn configure_call(settings: &SettingsArgs) -> Result<Call, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::arguments;
+    use crate::testing::{arguments, breaker_view};
 
     fn parsed(line: &[&str]) -> Call {
         let args: Args = arguments(line).unwrap();
@@ -440,7 +335,7 @@ mod tests {
     fn a_change_is_told_in_one_line_with_the_next_step() {
         let description = |line: &[&str], state: &str| {
             let args: Args = arguments(line).unwrap();
-            let breaker = json!({"state": state, "mode_until": "2026-11-23T12:00:00.000Z"});
+            let breaker = breaker_view(&json!({"state": state, "mode_until": "2026-11-23T12:00:00.000Z"}));
             super::describe_change(&args.command, &breaker)
         };
         let cases = [
@@ -458,40 +353,6 @@ mod tests {
             assert!(description.ends_with(next) && description.lines().count() == 1, "{description}");
         }
         assert_eq!(description(&["show", "a"], "open"), None, "all is shown");
-    }
-
-    /// Takes an answer as the hub sends it: every column must find a value, and none may be an object or a
-    /// list, which the table would show as JSON.
-    #[test]
-    fn what_is_shown_is_plain() {
-        let counts = json!({"calls": 9, "failures": 2, "slow": 1, "consecutive": 0});
-        let times =
-            ["retry_at", "opened_at", "mode_until", "last_failure_time", "last_success_time", "decide_at"];
-        let mut shown = json!({
-            "service": "a", "state": "half_open", "effective_state": "half_open", "mode": "observe", "actor": "ops",
-            "reason": "x", "failure_count": 5, "trip_count": 1, "epoch": 7, "successes": 1, "live_failure_count": 2,
-            "probe": {"node_id": 1, "granted_at": "t", "lease_until": "t"},
-            "backlog": {"waiting": 1, "in_flight": 1, "oldest": "t"},
-            "config": {"own": true, "reset_timeout_s": 60, "failure_threshold": 5, "window_s": 30, "min_calls": 20,
-                "failure_rate": 0.5, "slow_ms": 100, "slow_rate": 0.8, "success_threshold": 2, "max_open_s": 900},
-            "votes": [{"node_id": 1, "stand": "unhealthy", "cause": "slow_rate", "at": "t", "since": "t", "counts": counts}],
-            "windows": [{"node_id": 1, "status": "seen", "unhealthy": "slow_rate", "since": "t", "counts": counts,
-                "last_success_time": "t", "last_failure_time": "t", "limit": 5,
-                "resting": [{"instance": "i", "until": "t"}]}],
-        });
-        for time in times {
-            shown[time] = "t".into();
-        }
-        let within = [(ITEM, ""), (WINDOWS, "/windows/0"), (VOTES, "/votes/0")];
-        for (columns, place) in within {
-            for (title, pointer) in columns {
-                let value = shown.pointer(&format!("{place}{pointer}"));
-                assert!(
-                    value.is_some_and(|value| !value.is_object() && !value.is_array()),
-                    "{title}: {value:?}"
-                );
-            }
-        }
     }
 
     #[test]
