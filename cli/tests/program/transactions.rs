@@ -13,9 +13,10 @@ use serde_json::{Value, json};
 async fn transactions(arguments: &[&str], standstill: Value) -> anyhow::Result<Output> {
     let pause = json!({"by": "restore", "since": "2026-12-20T05:38:44.059Z"});
     let page = json!({"items": [], "next_cursor": null, "pause": pause});
-    let begun = json!({"id": "00000000-0001-8000-8000-000000000001", "outcome": "committed"});
+    let id = "00000000-0001-8000-8000-000000000001";
+    let decided = json!({"id": id, "outcome": "committed", "phase2": "done", "status": "committed"});
     let cluster = ClusterView { standstill: serde_json::from_value(standstill)?, ..ClusterView::default() };
-    let list = get(move || async move { Json(page) }).post(move || async move { Json(begun) });
+    let list = get(move || async move { Json(page) }).post(move || async move { Json(decided) });
     let routes = Router::new()
         .route("/api/v1/transactions", list)
         .route("/api/v1/cluster", get(move || async move { Json(cluster) }));

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::error::code;
-use hub_core::id::ServiceName;
+use hub_core::id::{NameError, ServiceName};
 use hub_platform::{HAS_PROCESS_USAGE, ProcessUsage, process_usage};
 use message_hub_client::ClusterView;
 use message_hub_client::{self as client, Call, Client, segment};
@@ -100,8 +101,7 @@ impl Harness {
     pub async fn build(options: &HarnessOptions) -> Result<Self, Error> {
         let ledger = Arc::new(SharedLedger::new()?);
         let receiver = Receiver::start(options.receiver, Arc::clone(&ledger), options.handler)?;
-        let sender: ServiceName =
-            SENDER.parse().map_err(|error| Error::Usage(format!("{SENDER} {error}")))?;
+        let sender: ServiceName = parse_name(SENDER)?;
         let targets = (0..options.targets).map(|number| format!("bench-{number}")).collect();
         if options.urls.is_empty() {
             let data_dir = TempDataDir::new(options.data.as_deref())?;
@@ -375,4 +375,9 @@ impl Harness {
         drop(data_dir);
         Ok(())
     }
+}
+
+/// The name of a service or a step.
+pub(super) fn parse_name<T: FromStr<Err = NameError>>(name: &str) -> Result<T, Error> {
+    name.parse().map_err(|error| Error::Usage(format!("{name} {error}")))
 }

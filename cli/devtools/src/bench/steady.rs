@@ -8,6 +8,8 @@ use bytes::Bytes;
 use hub_core::hash::StableHash;
 use hub_core::topic::copy_id;
 use hub_platform::{HAS_PROCESS_USAGE, process_usage};
+use hub_types::enums::SagaStatus;
+use hub_types::saga::SagaView;
 use hyper::{Method, StatusCode, Uri};
 use message_hub_client::{AcceptedView, source};
 use serde::Deserialize;
@@ -459,21 +461,12 @@ fn record_copies(body: &[u8], subscribers: &[String], ledger: &SharedLedger) -> 
 
 /// Records the messages of a saga; fails unless it is completed.
 fn record_saga(body: &[u8], ledger: &SharedLedger) -> Result<u64, String> {
-    #[derive(Deserialize)]
-    struct SagaView {
-        status: String,
-        steps: Vec<StepView>,
-    }
-    #[derive(Deserialize)]
-    struct StepView {
-        messages: Vec<MessageRef>,
-    }
     let saga: SagaView = serde_json::from_slice(body).map_err(|_| "a 2xx answer without a saga")?;
-    if saga.status != "completed" {
+    if saga.status != SagaStatus::Completed.into_str() {
         return Err(format!("the saga is {}", saga.status));
     }
     for message in saga.steps.iter().flat_map(|step| &step.messages) {
-        ledger.lock().accept(message.id.as_u128(), source::instant());
+        ledger.lock().accept(message.id.0.as_u128(), source::instant());
     }
     Ok(1)
 }

@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hub_core::transaction::Outcome;
+use hub_types::transaction::{DecidedView, ParticipantInput, TransactionInput};
 use hyper::{Method, Uri};
 use message_hub_client::source;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::json;
 
 use super::branches::BranchLedger;
 use super::connection::HttpResponse;
+use super::harness::parse_name;
 use super::histogram::{Latencies, Quantiles};
 use super::report::{format_load, format_quantiles};
 use super::steady::{REQUEST_TIMEOUT, failure_reason};
@@ -187,8 +189,13 @@ fn clients(
 ) -> Result<Vec<Client>, Error> {
     let path = "/api/v1/transactions?mode=one_shot";
     let path: Uri = path.parse().map_err(|error| Error::Usage(format!("{path}: {error}")))?;
-    let participants: Vec<_> = harness.targets.iter().map(|target| json!({ "service": target })).collect();
-    let body = Bytes::from(json!({ "participants": participants }).to_string());
+    let participants = harness
+        .targets
+        .iter()
+        .map(|target| parse_name(target).map(ParticipantInput::new))
+        .collect::<Result<_, _>>()?;
+    let body =
+        Bytes::from(json!(TransactionInput { participants, ..TransactionInput::default() }).to_string());
     let client = |connection| Client {
         connection,
         path: path.clone(),
@@ -207,12 +214,6 @@ struct Client {
     overhead: Arc<Mutex<Latencies>>,
 }
 
-#[derive(Deserialize)]
-struct Decision {
-    id: uuid::Uuid,
-    outcome: Outcome,
-}
-
 impl LoadClient for Client {
     async fn send(&mut self) -> Result<u64, String> {
         let began = source::instant();
@@ -222,14 +223,16 @@ impl LoadClient for Client {
             self.connection.request(Method::POST, &self.path, key.as_ref(), body, REQUEST_TIMEOUT).await?;
         let took = began.elapsed();
         let decided = parse_decision(&reply)?;
-        let slowest = self.ledger.record_outcome(decided.id.as_u128(), decided.outcome);
+        let is_committed = decided.outcome == Outcome::Committed.into_str();
+        let outcome = if is_committed { Outcome::Committed } else { Outcome::Aborted };
+        let slowest = self.ledger.record_outcome(decided.id.as_u128(), outcome);
         let overhead = took.saturating_sub(slowest);
         self.overhead.lock().record(overhead);
         Ok(1)
     }
 }
 
-fn parse_decision(reply: &HttpResponse) -> Result<Decision, String> {
+fn parse_decision(reply: &HttpResponse) -> Result<DecidedView, String> {
     if !reply.status.is_success() {
         return Err(failure_reason(reply));
     }

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use hub_types::saga::{SagaInput, SagaMessageInput, SagaStepInput, SagaWaitInput};
 use message_hub_client::Call;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
+use serde_json::value::to_raw_value;
 
 use super::content::incompressible_text;
-use super::harness::SENDER;
+use super::harness::{SENDER, parse_name};
 use super::{Error, Harness, NodeUsage};
 
 const CONCURRENT_STARTS: usize = 256;
@@ -54,8 +56,8 @@ pub async fn run(
     let target = harness.targets.first().map_or("", String::as_str);
     let padding = incompressible_text(CONTENT_BYTES);
     let start = async |number: u32| {
-        let call = Call::post("/api/v1/sagas").json(checkout(number, target, &padding).to_string());
-        harness.client.send(call).await.map(drop)
+        let call = Call::post("/api/v1/sagas").json(checkout(number, target, &padding)?);
+        harness.client.send(call).await.map(drop).map_err(Error::from)
     };
 
     progress(&format!("starting {count} sagas that wait"));
@@ -72,12 +74,35 @@ pub async fn run(
     })
 }
 
-fn checkout(number: u32, target: &str, padding: &str) -> Value {
-    let message = json!({"message_type": "bench", "content": {"n": number, "pad": padding}});
+fn checkout(number: u32, target: &str, padding: &str) -> Result<String, Error> {
+    let unwritable = |error: serde_json::Error| Error::Usage(format!("the saga cannot be written: {error}"));
+    let message = SagaMessageInput {
+        message_type: "bench".to_owned(),
+        content: to_raw_value(&json!({"n": number, "pad": padding})).map_err(unwritable)?,
+        metadata: None,
+        priority: None,
+        max_retries: None,
+    };
+    let message = to_raw_value(&message).map_err(unwritable)?;
 
-    json!({"sender_service": SENDER, "key": format!("order-{number}"), "steps": [
-        {"name": "approve", "wait": {"timeout_seconds": 86_400}},
-        {"name": "pay", "target_service": target, "action": message, "compensation": message},
-        {"name": "ship", "target_service": target, "action": message, "pivot": true},
-    ]})
+    let approve = SagaStepInput {
+        wait: Some(SagaWaitInput { timeout_seconds: 86_400 }),
+        ..SagaStepInput::new(parse_name("approve")?)
+    };
+    let pay = SagaStepInput {
+        target_service: Some(parse_name(target)?),
+        action: Some(&message),
+        compensation: Some(&message),
+        ..SagaStepInput::new(parse_name("pay")?)
+    };
+    let ship =
+        SagaStepInput { name: parse_name("ship")?, compensation: None, pivot: Some(true), ..pay.clone() };
+
+    let saga = SagaInput {
+        sender_service: Some(parse_name(SENDER)?),
+        key: Some(format!("order-{number}")),
+        steps: vec![approve, pay, ship],
+        ..SagaInput::default()
+    };
+    serde_json::to_string(&saga).map_err(unwritable)
 }

@@ -1,112 +1,31 @@
 //! `sagas`: starts, shows, signals and aborts sagas, and moves on those that are stuck.
 
+mod retry;
+mod show;
+
 use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
-use futures::future::join_all;
-use hub_core::error::code;
 use hub_core::id::{SagaId, ServiceName, StepName};
-use hub_core::saga::StuckReason;
-use hub_devtools::pluralize;
-use hub_types::resolve::SagaRetryInput;
+use hub_types::enums::{SagaResolution, SagaStatus};
+use hub_types::saga::{
+    SagaExpireInput, SagaKeyInput, SagaResolveInput, SagaSignalByKeyInput, SagaSignalInput, SagaView,
+};
 use hyper::StatusCode;
-use message_hub_client::{Answer, Call, Client, Error, SagaResolution, SagaResolveInput, push_query};
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use message_hub_client::{Answer, Call, push_query};
+use serde::Serialize;
 
-use super::messages::{PageArgs, erase_one, with_wait};
+use self::retry::{RetryOptions, retry_at_service, retry_waiting};
+use self::show::{ENDED_LIST, KEY_LIST, LIST, show};
+use super::messages::{erase_one, with_wait};
 use crate::arg_parsers::{json_text, one_of};
 use crate::args::ClientArgs;
-use crate::output::Column;
-use crate::pages::read_all;
-use crate::{Exit, Failure, Output, completers, definition, output, time_args};
+use crate::pages::PageArgs;
+use crate::{Exit, Failure, completers, definition, time_args};
 
 const BASE: &str = "/api/v1/sagas";
 
-/// How many sagas are retried at a time. After a restore, they can be 100,000.
-const RETRY_CONCURRENCY: usize = 32;
-
-const LIST: &[Column] = &[
-    ("ID", "/id"),
-    ("STATUS", "/status"),
-    ("STEP", "/step"),
-    ("SERVICE", "/target_service"),
-    ("WHY STUCK", "/stuck_reason"),
-    ("WAITS UNTIL", "/waiting_until"),
-    ("OWNER", "/owner"),
-    ("KEY", "/key"),
-    ("IDEMPOTENCY KEY", "/idempotency_key"),
-    ("STARTED", "/created_at"),
-];
-
 /// The values of `--status` for sagas that have ended.
 const ENDED: [&str; 3] = ["ended", "completed", "compensated"];
-
-const ENDED_LIST: &[Column] = &[
-    ("ID", "/id"),
-    ("STATUS", "/status"),
-    ("CAUSE", "/cause"),
-    ("OWNER", "/owner"),
-    ("KEY", "/key"),
-    ("IDEMPOTENCY KEY", "/idempotency_key"),
-    ("STARTED", "/created_at"),
-    ("ENDED", "/ended_at"),
-];
-
-/// The sagas of a key, of which at most one for each sender is open.
-const KEY_LIST: &[Column] = &[
-    ("ID", "/id"),
-    ("SENDER", "/sender_service"),
-    ("STATUS", "/status"),
-    ("STEP", "/step"),
-    ("CAUSE", "/cause"),
-    ("WAITS UNTIL", "/waiting_until"),
-    ("STARTED", "/created_at"),
-    ("ENDED", "/ended_at"),
-];
-
-const ITEM: &[Column] = &[
-    ("id", "/id"),
-    ("status", "/status"),
-    ("cause", "/cause"),
-    ("step", "/step"),
-    ("why", "/waiting_for/explanation"),
-    ("waits until", "/waiting_for/until"),
-    ("what helps", "/waiting_for/action"),
-    ("owner", "/owner"),
-    ("sender", "/sender_service"),
-    ("key", "/key"),
-    ("idempotency key", "/idempotency_key"),
-    ("started", "/created_at"),
-    ("times out", "/expires_at"),
-    ("ended", "/ended_at"),
-    ("end message", "/end_message_id"),
-    ("erased", "/erased_at"),
-];
-
-const STEPS: &[Column] =
-    &[("STEP", "/name"), ("SERVICE", "/target_service"), ("PIVOT", "/pivot"), ("STATUS", "/status")];
-
-const SIGNALS: &[Column] = &[
-    ("SIGNAL FOR", "/name"),
-    ("VALUE", "/signal/value"),
-    ("REJECTION", "/signal/reject"),
-    ("BY", "/signal/by"),
-    ("RECEIVED", "/signal/received_at"),
-];
-
-const LATE_SIGNALS: &[Column] =
-    &[("LATE SIGNAL FOR", "/name"), ("BY", "/late_signal/by"), ("RECEIVED", "/late_signal/received_at")];
-
-const MESSAGES: &[Column] = &[
-    ("MESSAGE", "/id"),
-    ("TYPE", "/message_type"),
-    ("PHASE", "/phase"),
-    ("OUTCOME", "/outcome"),
-    ("REPLY", "/reply"),
-    ("ERROR", "/error_message"),
-    ("RESOLVED", "/resolution/note"),
-];
 
 const EXAMPLE: &str = r#"A file:
   {"key": "order-7", "steps": [
@@ -257,28 +176,6 @@ struct SagaArg {
 }
 
 #[derive(Debug, clap::Args)]
-struct RetryOptions {
-    /// Confirm that no participant has compensated a step. A saga needs this if a restore has stopped it
-    /// before or at its pivot.
-    #[arg(long, conflicts_with = "service")]
-    nothing_undone: bool,
-    /// Why, for the audit log.
-    #[arg(long, value_name = "TEXT")]
-    reason: Option<String>,
-}
-
-impl RetryOptions {
-    fn call(&self, id: SagaId) -> Call {
-        let call = Call::post(format!("{BASE}/{id}/retry")).reason(self.reason.clone());
-        if self.nothing_undone {
-            call.json(json!(SagaRetryInput { nothing_undone: true }).to_string())
-        } else {
-            call
-        }
-    }
-}
-
-#[derive(Debug, clap::Args)]
 struct IdOrKey {
     /// The saga.
     #[arg(required_unless_present = "key", add = ArgValueCompleter::new(completers::sagas))]
@@ -291,39 +188,35 @@ struct IdOrKey {
     sender: Option<ServiceName>,
 }
 
-/// The body of a signal or an abort. It has a key unless the path has an id.
-#[derive(Default, Serialize)]
-struct Operation {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    sender_service: Option<ServiceName>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    step: Option<StepName>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<Box<RawValue>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reject: Option<String>,
-}
-
 impl IdOrKey {
     /// `name` is the last segment of the path.
-    fn call(self, name: &str, operation: Operation) -> Result<Call, Failure> {
-        let path = self.id.map_or_else(|| format!("{BASE}/{name}"), |id| format!("{BASE}/{id}/{name}"));
-        let body = Operation { sender_service: self.sender, key: self.key, ..operation };
+    fn path(&self, name: &str) -> String {
+        self.id.map_or_else(|| format!("{BASE}/{name}"), |id| format!("{BASE}/{id}/{name}"))
+    }
 
-        if body.key.is_none() && body.step.is_none() {
-            return Ok(Call::post(path));
+    fn into_key(self) -> Option<SagaKeyInput> {
+        Some(SagaKeyInput { sender_service: self.sender, key: self.key? })
+    }
+
+    fn signal_call(self, signal: SagaSignalInput<'_>) -> Result<Call, Failure> {
+        let path = self.path("signal");
+        match self.into_key() {
+            Some(saga) => post(path, &SagaSignalByKeyInput { saga, signal }),
+            None => post(path, &signal),
         }
-        Ok(Call::post(path).json(serde_json::to_string(&body).map_err(Failure::failed)?))
+    }
+
+    fn abort_call(self) -> Result<Call, Failure> {
+        let path = self.path("abort");
+        match self.into_key() {
+            Some(saga) => post(path, &saga),
+            None => Ok(Call::post(path)),
+        }
     }
 }
 
-#[derive(Deserialize)]
-struct StuckSaga {
-    id: SagaId,
-    target_service: ServiceName,
-    stuck_reason: String,
+fn post(path: String, body: &impl Serialize) -> Result<Call, Failure> {
+    Ok(Call::post(path).json(serde_json::to_string(body).map_err(Failure::failed)?))
 }
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
@@ -361,19 +254,18 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
                     push_query(&mut path, name, &value);
                 }
             }
-            return page.show_search(&client, output, (&path, columns)).await.map(drop);
+            return page.show_search(&client, output, &path, columns).await.map(drop);
         }
         Command::Get { saga, wait } => with_wait(Call::get(format!("{BASE}/{}", saga.id)), wait),
         Command::Signal { saga, step, value, reject, reason } => {
             let value = value.as_deref().map(|text| json_text("--value", text)).transpose()?;
-            saga.call("signal", Operation { step: Some(step), value, reject, ..Operation::default() })?
-                .reason(reason)
+            saga.signal_call(SagaSignalInput { step, value: value.as_deref(), reject })?.reason(reason)
         }
-        Command::Expire { saga, step, reason } => Call::post(format!("{BASE}/{}/expire", saga.id))
-            .json(json!({ "step": step }).to_string())
-            .reason(reason),
+        Command::Expire { saga, step, reason } => {
+            post(format!("{BASE}/{}/expire", saga.id), &SagaExpireInput { step })?.reason(reason)
+        }
         Command::Abort { saga, reason } => {
-            let response = client.send(saga.call("abort", Operation::default())?.reason(reason)).await?;
+            let response = client.send(saga.abort_call()?.reason(reason)).await?;
             show(output, &response)?;
             return if response.status == StatusCode::ACCEPTED {
                 Err(Failure::Reported(Exit::Unknown))
@@ -385,115 +277,21 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         Command::Retry { service: Some(service), options, .. } => {
             return retry_at_service(&client, output, &service, &options).await;
         }
-        Command::Retry { options, .. } => {
-            let waiting: Vec<StuckSaga> =
-                read_all(&client, &format!("{BASE}?status=stuck&waiting=true&limit=1000")).await?;
-            return retry_all(&client, output, &waiting, &options).await;
-        }
+        Command::Retry { options, .. } => return retry_waiting(&client, output, &options).await,
         Command::Erase { saga, reason } => {
             return erase_one(&client, output, &format!("{BASE}/{}", saga.id), reason).await;
         }
-        Command::Resolve { saga, outcome, note, step } => Call::post(format!("{BASE}/{}/resolve", saga.id))
-            .json(json!(SagaResolveInput { outcome, note, step }).to_string()),
+        Command::Resolve { saga, outcome, note, step } => {
+            post(format!("{BASE}/{}/resolve", saga.id), &SagaResolveInput { outcome, note, step })?
+        }
     };
     show(output, &client.send(call).await?)
 }
 
-async fn retry_at_service(
-    client: &Client,
-    output: Output,
-    service: &ServiceName,
-    options: &RetryOptions,
-) -> Result<(), Failure> {
-    let stuck: Vec<StuckSaga> = read_all(client, &format!("{BASE}?status=stuck&limit=1000")).await?;
-    let (restored, wanted): (Vec<_>, Vec<_>) = stuck
-        .into_iter()
-        .filter(|saga| saga.target_service == *service)
-        .partition(|saga| saga.stuck_reason == StuckReason::Restored.into_str());
-
-    let result = retry_all(client, output, &wanted, options).await;
-    if !restored.is_empty() {
-        let count = pluralize(restored.len(), "saga");
-        output::note(&format!(
-            "left out {count} that a restore has stopped: check each, and retry it by its id"
-        ));
-    }
-    result
-}
-
-async fn retry_all(
-    client: &Client,
-    output: Output,
-    sagas: &[StuckSaga],
-    options: &RetryOptions,
-) -> Result<(), Failure> {
-    let mut retried = Vec::new();
-    for group in sagas.chunks(RETRY_CONCURRENCY) {
-        let results = join_all(group.iter().map(|saga| client.send(options.call(saga.id)))).await;
-
-        let mut failure = None;
-        for (StuckSaga { id, .. }, result) in group.iter().zip(results) {
-            match result {
-                Ok(_) => retried.push(id),
-                Err(Error::Refused(problem)) if problem.code == code::SAGA_CONFLICT.to_string() => {
-                    output::note(&format!(
-                        "left out {id}: it has gone on, or its message is being delivered"
-                    ));
-                }
-                Err(error) => failure = Some(error),
-            }
-        }
-
-        match failure {
-            Some(error) if retried.is_empty() => return Err(error.into()),
-            Some(error) => {
-                output::print_failure(&error.into());
-                break;
-            }
-            None => {}
-        }
-    }
-
-    let rows: Vec<_> = retried.iter().map(|id| vec![id.to_string()]).collect();
-    output.rows(&["RETRIED"], &rows, &json!({ "retried": retried }))?;
-    output::note(&format!("retried {} of {}", retried.len(), pluralize(sagas.len(), "stuck saga")));
-    if retried.len() < sagas.len() { Err(Failure::Reported(Exit::Partial)) } else { Ok(()) }
-}
-
 fn require_completed(response: &Answer) -> Result<(), Failure> {
-    match output::parse(&response.body)?["status"].as_str() {
-        Some("completed") => Ok(()),
-        Some("compensated") => Err(Failure::Reported(Exit::Failed)),
+    match response.json::<SagaView>()?.status.parse() {
+        Ok(SagaStatus::Completed) => Ok(()),
+        Ok(SagaStatus::Compensated) => Err(Failure::Reported(Exit::Failed)),
         _ => Err(Failure::Reported(Exit::Unknown)),
     }
-}
-
-fn show(output: Output, response: &Answer) -> Result<(), Failure> {
-    output.item(&response.body, ITEM)?;
-    if !output.is_table() {
-        return Ok(());
-    }
-    output.nested_list(&response.body, "/steps", STEPS)?;
-    let saga = output::parse(&response.body)?;
-    let steps = saga["steps"].as_array().into_iter().flatten();
-
-    for (field, columns) in [("signal", SIGNALS), ("late_signal", LATE_SIGNALS)] {
-        let signalled: Vec<&Value> = steps.clone().filter(|step| step[field].is_object()).collect();
-        if !signalled.is_empty() {
-            output::print_list(&json!(signalled), "", columns)?;
-        }
-    }
-
-    let mut messages: Vec<&Value> = steps.filter_map(|step| step["messages"].as_array()).flatten().collect();
-    messages.sort_by_key(|message| message["number"].as_u64());
-    output::print_list(&json!(messages), "", MESSAGES)?;
-    if let Some(id) = saga["id"].as_str().filter(|_| saga["status"] == "stuck") {
-        if let Some(message) = messages.last().and_then(|message| message["id"].as_str()) {
-            output::note(&format!("to see each attempt and response: message-hub messages get {message}"));
-        }
-        output::note(&format!(
-            "if you settle the step by hand, an operator runs: message-hub sagas resolve {id} --outcome done --note TEXT"
-        ));
-    }
-    Ok(())
 }
