@@ -117,7 +117,7 @@ fn report(output: Output, kind: JobKind, last: &Answer) -> Result<(), Failure> {
         output::note(&summary(&job, kind));
         return Ok(());
     }
-    output.item_of(&last.body, ITEM)?;
+    output.item(&last.body, ITEM)?;
     if has_succeeded(&job) { Ok(()) } else { Err(Failure::Reported(Exit::Partial)) }
 }
 

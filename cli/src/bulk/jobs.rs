@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::status::stop_notice;
 use super::{JobKind, follow};
-use crate::output::{ColumnOf, Output, optional};
+use crate::output::{Column, Output, optional};
 use crate::{Failure, note};
 
 /// Show the jobs that run and the last ones that ended, or one of them.
@@ -25,7 +25,7 @@ pub(crate) struct Jobs {
     reason: Option<String>,
 }
 
-const LIST: &[ColumnOf<JobView>] = &[
+const LIST: &[Column<JobView>] = &[
     ("JOB", |job| job.id.to_string()),
     ("ACTION", |job| job.action.clone()),
     ("SERVICE", |job| optional(job.filter.service.as_ref())),
@@ -40,7 +40,7 @@ const LIST: &[ColumnOf<JobView>] = &[
 ];
 
 /// The lines of one job.
-pub(super) const ITEM: &[ColumnOf<JobView>] = &[
+pub(super) const ITEM: &[Column<JobView>] = &[
     ("job", |job| job.id.to_string()),
     ("action", |job| job.action.clone()),
     ("filter", |job| json!(job.filter).to_string()),
@@ -63,7 +63,7 @@ pub(super) const ITEM: &[ColumnOf<JobView>] = &[
 impl Jobs {
     pub(crate) async fn run(self, client: &Client, output: Output, kind: JobKind) -> Result<(), Failure> {
         let Some(id) = self.id else {
-            return output.page_of(&client.send(Call::get(kind.path())).await?.body, LIST);
+            return output.page(&client.send(Call::get(kind.path())).await?.body, LIST);
         };
         let path = format!("{}/{id}", kind.path());
         let call = if self.stop { Call::delete(path).reason(self.reason) } else { Call::get(path) };
@@ -74,7 +74,7 @@ impl Jobs {
             note(&stop_notice(&response.json()?, kind));
             Ok(())
         } else {
-            output.item_of(&response.body, ITEM)
+            output.item(&response.body, ITEM)
         }
     }
 }

@@ -25,7 +25,7 @@ use super::dev::ShutdownSignal;
 use crate::Failure;
 use crate::arg_parsers;
 use crate::args::ClientArgs;
-use crate::output::{self, Column, Output};
+use crate::output::{self, Column, Output, optional};
 
 /// Take, check and restore backups.
 #[derive(Debug, clap::Args)]
@@ -89,22 +89,24 @@ enum Command {
 
 const BACKUP_PATH: &str = "/api/v1/cluster/backup";
 
-const SUMMARY: &[Column] = &[
-    ("taken", "/taken_at"),
-    ("cluster", "/cluster_id"),
-    ("generation", "/generation"),
-    ("version", "/version"),
-    ("nodes", "/nodes"),
-    ("services", "/services"),
-    ("open transactions", "/open_transactions"),
-    ("open sagas", "/open_sagas"),
-    ("schedules", "/schedules"),
-    ("messages", "/message_count"),
-    ("database", "/database/id"),
-    ("database time", "/database/at"),
-    ("database log", "/database/wal"),
-    ("database timeline", "/database/timeline"),
+const SUMMARY: &[Column<Summary>] = &[
+    ("taken", |summary| summary.header.at.to_string()),
+    ("cluster", |summary| summary.header.cluster.to_string()),
+    ("generation", |summary| summary.header.generation.to_string()),
+    ("version", |summary| summary.header.hub.clone()),
+    ("nodes", |summary| summary.nodes.to_string()),
+    ("services", |summary| summary.services.to_string()),
+    ("open transactions", |summary| summary.open_transactions.to_string()),
+    ("open sagas", |summary| summary.open_sagas.to_string()),
+    ("schedules", |summary| summary.schedules.to_string()),
+    ("messages", |summary| optional(message_count(summary))),
+    ("database", |summary| optional(summary.header.database.as_ref().map(|database| &database.id))),
+    ("database time", |summary| optional(summary.header.database.as_ref().map(|database| database.at))),
+    ("database log", |summary| optional(log_position(summary).map(|position| &position.wal))),
+    ("database timeline", |summary| optional(log_position(summary).map(|position| position.timeline))),
 ];
+const MESSAGES: &[Column<(Status, u64)>] =
+    &[("STATUS", |(status, _)| status.to_string()), ("MESSAGES", |(_, count)| count.to_string())];
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let output = args.client.output();
@@ -290,7 +292,21 @@ async fn copy_verified(mut download: Download, out: &mut impl io::Write) -> Resu
     Ok((decoder.finish().map_err(Failure::failed)?, bytes))
 }
 
+fn message_count(summary: &Summary) -> Option<u64> {
+    Some(summary.messages.as_ref()?.iter().map(|(_, count)| count).sum())
+}
+
+/// The position of the database, if its log's position is known.
+fn log_position(summary: &Summary) -> Option<&DatabasePosition> {
+    summary.header.database.as_ref().filter(|database| !database.wal.is_empty())
+}
+
 fn show(output: Output, summary: &Summary) -> Result<(), Failure> {
+    if output.is_table() {
+        output::print_item(summary, SUMMARY)?;
+        return output::print_list(summary.messages.as_deref().unwrap_or_default(), MESSAGES);
+    }
+
     let Summary { header, services, nodes, open_transactions, open_sagas, schedules, messages } = summary;
     let counts = messages.as_ref().map(|counts| {
         counts
@@ -312,20 +328,11 @@ fn show(output: Output, summary: &Summary) -> Result<(), Failure> {
         "open_transactions": open_transactions,
         "open_sagas": open_sagas,
         "schedules": schedules,
-        "message_count": messages.as_ref().map(|counts| counts.iter().map(|(_, count)| count).sum::<u64>()),
+        "message_count": message_count(summary),
         "messages": counts,
         "database": database,
     });
-    output.item(&document.to_string().into(), SUMMARY)?;
-    match messages.as_deref() {
-        Some(counts) if output.is_table() && !counts.is_empty() => {
-            let row = |(status, count): &(Status, u64)| vec![status.to_string(), count.to_string()];
-            let rows: Vec<Vec<String>> = counts.iter().map(row).collect();
-            output::print(b"")?;
-            output.rows(&["STATUS", "MESSAGES"], &rows, &document)
-        }
-        _ => Ok(()),
-    }
+    output.raw(&document.to_string().into())
 }
 
 fn print_restored(

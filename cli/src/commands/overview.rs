@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use crate::Failure;
 use crate::args::ClientArgs;
-use crate::output::{self, ColumnOf, optional};
+use crate::output::{self, Column, optional};
 
 /// Show what is wrong, and the next step.
 #[derive(Debug, clap::Args)]
@@ -16,7 +16,7 @@ pub(crate) struct Args {
     client: ClientArgs,
 }
 
-const FINDINGS: &[ColumnOf<Finding>] = &[
+const FINDINGS: &[Column<Finding>] = &[
     ("SEVERITY", |finding| finding.severity.clone()),
     ("FINDING", |finding| finding.explanation.clone()),
     ("MESSAGES", |finding| finding.messages.to_string()),
@@ -38,5 +38,5 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     }
 
     let page = serde_json::to_vec(&response.json::<FindingPage>()?).map_err(Failure::failed)?;
-    args.client.output().page_of(&page.into(), FINDINGS)
+    args.client.output().page(&page.into(), FINDINGS)
 }

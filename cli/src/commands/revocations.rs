@@ -8,21 +8,21 @@ use serde_json::json;
 
 use super::token;
 use crate::args::ClientArgs;
-use crate::output::{ColumnOf, optional};
+use crate::output::{Column, optional};
 use crate::pages::PageArgs;
 use crate::time_args;
 use crate::{Failure, arg_parsers, output};
 
 const BASE: &str = "/api/v1/revocations";
 
-const COLUMNS: &[ColumnOf<RevocationView>] = &[
+const COLUMNS: &[Column<RevocationView>] = &[
     ("SUBJECT", |revocation| optional(revocation.subject.as_ref())),
     ("TOKEN", |revocation| optional(revocation.token_id.as_ref())),
     ("REVOKED", |revocation| revocation.revoked_at.to_string()),
     ("BY", |revocation| revocation.by.clone()),
     ("REASON", |revocation| optional(revocation.reason.as_ref())),
 ];
-const FIELDS: &[ColumnOf<RevocationView>] = &[
+const FIELDS: &[Column<RevocationView>] = &[
     ("subject", |revocation| optional(revocation.subject.as_ref())),
     ("token", |revocation| optional(revocation.token_id.as_ref())),
     ("revoked", |revocation| revocation.revoked_at.to_string()),
@@ -115,7 +115,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             let input = tokens.input()?;
             let call = Call::post(path).json(json!(input).to_string()).reason(reason);
             let response = client.send(call).await?;
-            output.item_of(&response.body, FIELDS)?;
+            output.item(&response.body, FIELDS)?;
 
             for warning in response.json::<RevocationView>()?.warnings {
                 output::note(&format!("warning: {warning}"));
@@ -124,7 +124,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         }
         Command::List(page) => {
             page.push(&mut path);
-            output.page_of(&client.send(Call::get(path)).await?.body, COLUMNS)
+            output.page(&client.send(Call::get(path)).await?.body, COLUMNS)
         }
         Command::Lift(RevocationArgs { tokens, reason }) => {
             let RevocationInput { token_id, subject } = tokens.input()?;

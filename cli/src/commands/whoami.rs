@@ -1,6 +1,7 @@
 //! `whoami`: says who a token is, what it may do, and which grants have given that.
 
 use hub_types::session::{GrantView, SessionView};
+use hub_types::shell::one_line;
 use message_hub_client::{Call, Client, Error};
 use secrecy::ExposeSecret as _;
 use serde_json::Value;
@@ -8,11 +9,11 @@ use serde_json::Value;
 use crate::Failure;
 use crate::args::ClientArgs;
 use crate::commands::dev::discovery;
-use crate::output::{self, ColumnOf, joined, one_line, optional};
+use crate::output::{self, Column, joined, optional};
 
 const PATH: &str = "/api/v1/session";
 
-const FIELDS: &[ColumnOf<SessionView>] = &[
+const FIELDS: &[Column<SessionView>] = &[
     ("subject", |session| session.subject.clone()),
     ("identity", |session| optional(session.identity.as_ref())),
     ("name", |session| optional(session.name.as_ref())),
@@ -22,7 +23,7 @@ const FIELDS: &[ColumnOf<SessionView>] = &[
     ("manages", |session| joined(&session.manages)),
     ("token id", |session| optional(session.token_id.as_ref())),
 ];
-const GRANTS: &[ColumnOf<GrantView>] = &[
+const GRANTS: &[Column<GrantView>] = &[
     ("GRANT OF", |grant| grant.issuer.clone()),
     ("SUBJECT", |grant| optional(grant.subject.as_ref())),
     ("GROUP", |grant| optional(grant.group.as_ref())),
@@ -30,7 +31,7 @@ const GRANTS: &[ColumnOf<GrantView>] = &[
     ("SCOPES", |grant| joined(&grant.scopes)),
     ("MANAGES", |grant| joined(&grant.manages)),
 ];
-const CLAIMS: &[ColumnOf<(String, Value)>] = &[
+const CLAIMS: &[Column<(String, Value)>] = &[
     ("CLAIM", |(name, _)| one_line(name)),
     ("VALUE", |(_, value)| one_line(&value.as_str().map_or_else(|| value.to_string(), str::to_owned))),
 ];
@@ -56,10 +57,10 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     }
 
     let session: SessionView = response.json()?;
-    output::print_item_of(&session, FIELDS)?;
-    output::print_list_of(&session.grants, GRANTS)?;
+    output::print_item(&session, FIELDS)?;
+    output::print_list(&session.grants, GRANTS)?;
     if let Some(Value::Object(claims)) = session.claims {
-        output::print_list_of(&Vec::from_iter(claims), CLAIMS)?;
+        output::print_list(&Vec::from_iter(claims), CLAIMS)?;
     }
 
     if let Some(reason) = &session.no_grant_reason {

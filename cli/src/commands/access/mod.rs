@@ -14,12 +14,12 @@ use message_hub_client::{Answer, Call, Client, Error};
 use serde_json::{Value, json};
 
 use crate::args::ClientArgs;
-use crate::output::ColumnOf;
+use crate::output::Column;
 use crate::pages::read_all;
 use crate::{Failure, Output, arg_parsers, completers, output, owners, unregistered};
 
 const RULE_TITLES: [&str; 6] = ["NAME", "MODE", "SERVICE", "MAY", "TYPES", "SET BY"];
-const DENIALS: &[ColumnOf<DenialCount>] = &[
+const DENIALS: &[Column<DenialCount>] = &[
     ("COUNT", |counted| counted.count.to_string()),
     ("RESULT", |counted| if counted.denial.is_enforced() { "refused" } else { "reported" }.to_owned()),
     ("DENIAL", |counted| counted.denial.to_string()),
@@ -191,7 +191,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         }
         Command::Denials { range, service } => {
             let denials = read_denials(&client, range, service.as_ref()).await?;
-            output.rows_of(&denials, DENIALS, &json!(denials))
+            output.list(&denials, DENIALS, &json!(denials))
         }
     }
 }

@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 
 pub(crate) use self::status::is_restored;
 use crate::args::ClientArgs;
-use crate::output::{self, ColumnOf, Output};
+use crate::output::{self, Column, Output};
 use crate::{Exit, Failure, completers};
 
 /// Show and operate the cluster.
@@ -109,7 +109,7 @@ impl From<Group> for message_hub_client::Group {
 
 const PATH: &str = "/api/v1/cluster";
 
-const MEMBERS: &[ColumnOf<NodeView>] = &[
+const MEMBERS: &[Column<NodeView>] = &[
     ("NODE", |node| node.id.to_string()),
     ("ROLE", |node| node.role.clone()),
     ("LIVE", |node| node.live.to_string()),
@@ -119,10 +119,10 @@ const MEMBERS: &[ColumnOf<NodeView>] = &[
     ("RAFT", |node| node.raft_addr.clone()),
 ];
 
-const TRANSFER: &[ColumnOf<TransferView>] =
+const TRANSFER: &[Column<TransferView>] =
     &[("group", |transfer| transfer.group.clone()), ("leader", |transfer| transfer.leader.to_string())];
 
-const QUORUM: &[ColumnOf<QuorumView>] =
+const QUORUM: &[Column<QuorumView>] =
     &[("safe", |quorum| quorum.safe.to_string()), ("reason", |quorum| quorum.reason.clone())];
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
@@ -155,7 +155,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             let call = Call::post(format!("{PATH}/transfer-leader")).json(body.to_string()).long();
             // Without a target, a repeat could move the leadership again.
             let client = if to.is_none() { client.once() } else { client };
-            output.item_of(&client.send(call).await?.body, TRANSFER)
+            output.item(&client.send(call).await?.body, TRANSFER)
         }
         Command::Quorum { without } => quorum(&client, output, without).await,
     }
@@ -174,7 +174,7 @@ async fn members(client: &Client, output: Output) -> Result<(), Failure> {
     }
 
     let Members { nodes } = client.send(Call::get(PATH)).await?.json()?;
-    output.page_of(&format!(r#"{{"items":{nodes}}}"#).into(), MEMBERS)
+    output.page(&format!(r#"{{"items":{nodes}}}"#).into(), MEMBERS)
 }
 
 /// Takes a node out of traffic, or back. Returns its id.
@@ -232,7 +232,7 @@ async fn quorum(client: &Client, output: Output, without: Option<u64>) -> Result
         response => response?,
     };
     let QuorumView { safe, .. } = response.json()?;
-    output.item_of(&response.body, QUORUM)?;
+    output.item(&response.body, QUORUM)?;
     if safe { Ok(()) } else { Err(Failure::Reported(Exit::Refused)) }
 }
 

@@ -10,7 +10,6 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 
 use crate::{Failure, Output};
-use ::super;
 
 /// How long a node may take to answer.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);

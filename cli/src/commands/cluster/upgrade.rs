@@ -6,14 +6,13 @@ use message_hub_client::{Call, Client};
 use serde_json::json;
 
 use crate::Failure;
-use crate::output::{self, ColumnOf, Output, note};
-use ::super;
+use crate::output::{self, Column, Output, note};
 
 const KEEPS_DEAD_LETTERS: &str = "the cluster keeps all dead letters, as version 0.1 did. Seven days after \
     `message-hub cluster upgrade --finish`, `messages.dead_letter_retention` and `messages.dead_letter_bytes` \
     begin to apply";
 
-const NODES: &[ColumnOf<NodeView>] = &[
+const NODES: &[Column<NodeView>] = &[
     ("NODE", |node| node.id.to_string()),
     ("LIVE", |node| if node.live { "yes" } else { "no" }.to_owned()),
     ("VERSION", |node| node.version.clone()),
@@ -73,7 +72,7 @@ pub(crate) async fn show(client: &Client, output: Output) -> Result<(), Failure>
         "keeps_dead_letters": upgrade.keeps_dead_letters,
         "restricted_subscriptions": upgrade.restricted_subscriptions,
     });
-    output.rows_of(&nodes, NODES, &document)?;
+    output.list(&nodes, NODES, &document)?;
 
     warn_of_restricted(&upgrade.restricted_subscriptions);
     if is_outdated(&upgrade, nodes.iter().map(|node| node.version.as_str())) {

@@ -1,9 +1,9 @@
 //! `dev`: runs a whole cluster on this machine with live traffic, and reports what happens to both.
 
-mod database;
+pub(crate) mod database;
 pub(crate) mod discovery;
 mod screen;
-mod settings;
+pub(crate) mod settings;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -2,9 +2,9 @@
 
 use hub_types::message::{CopyView, MessageView};
 
-use crate::output::{ColumnOf, json_cell, optional};
+use crate::output::{Column, json_cell, optional};
 
-pub(crate) type MessageColumn = ColumnOf<MessageView<'static>>;
+pub(crate) type MessageColumn = Column<MessageView<'static>>;
 
 const ID: MessageColumn = ("ID", |message| message.id.to_string());
 const FROM: MessageColumn = ("FROM", |message| message.sender_service.to_string());
@@ -64,5 +64,5 @@ pub(super) const ITEM: &[MessageColumn] = &[
     ("reply", |message| json_cell(message.reply.as_ref().and_then(|reply| reply.body.as_deref()))),
 ];
 
-pub(super) const COPIES: &[ColumnOf<CopyView>] =
+pub(super) const COPIES: &[Column<CopyView>] =
     &[("SUBSCRIBER", |copy| copy.target_service.clone()), ("COPY", |copy| copy.id.to_string())];

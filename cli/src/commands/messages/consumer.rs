@@ -8,7 +8,7 @@ use message_hub_client::{Call, Client};
 use serde::Serialize;
 
 use crate::arg_parsers::json_text;
-use crate::output::{ColumnOf, json_cell, optional};
+use crate::output::{Column, json_cell, optional};
 use crate::time_args::{seconds_between, wait_seconds};
 use crate::{Failure, Output, completers};
 
@@ -73,7 +73,7 @@ pub(super) struct LeaseArgs {
     attempt: u32,
 }
 
-const RECEIVED: &[ColumnOf<ReceivedMessage<'static>>] = &[
+const RECEIVED: &[Column<ReceivedMessage<'static>>] = &[
     ("ID", |message| message.id.to_string()),
     ("ATTEMPT", |message| message.attempt.to_string()),
     ("FROM", |message| message.sender_service.to_string()),
@@ -82,7 +82,7 @@ const RECEIVED: &[ColumnOf<ReceivedMessage<'static>>] = &[
     ("CONTENT", |message| json_cell(Some(&message.content))),
 ];
 
-const LEASE: &[ColumnOf<LeaseView>] = &[
+const LEASE: &[Column<LeaseView>] = &[
     ("id", |lease| lease.id.to_string()),
     ("status", |lease| lease.status.to_string()),
     ("next attempt", |lease| optional(lease.retry_at)),
@@ -95,7 +95,7 @@ pub(super) async fn run(client: &Client, output: Output, command: Command) -> Re
             let input = ReceiveInput { max, lease_seconds: lease, wait_seconds: wait };
             let call = post(&format!("services/{service}/receive"), &input)?;
             let response = client.send(if wait.is_some() { call.long() } else { call }).await?;
-            return output.page_of(&response.body, RECEIVED);
+            return output.page(&response.body, RECEIVED);
         }
         Command::Ack { id, attempt, reply } => {
             let reply = reply.map(|text| json_text("--reply", &text)).transpose()?;
@@ -110,7 +110,7 @@ pub(super) async fn run(client: &Client, output: Output, command: Command) -> Re
             client.send(post(&format!("messages/{id}/extend"), &ExtendInput { attempt, seconds })?).await?
         }
     };
-    output.item_of(&response.body, LEASE)
+    output.item(&response.body, LEASE)
 }
 
 fn post(path: &str, input: &impl Serialize) -> Result<Call, Failure> {

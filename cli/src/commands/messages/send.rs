@@ -14,7 +14,7 @@ use super::{batches, show_accepted, with_wait};
 use crate::arg_parsers::json_text;
 use crate::commands::dev::discovery;
 use crate::commands::token;
-use crate::output::{ColumnOf, json_cell, optional};
+use crate::output::{Column, json_cell, optional};
 use crate::{Exit, Failure, Output, completers, output, time_args, unregistered};
 
 /// Send a message, or all messages of a file.
@@ -100,7 +100,7 @@ and columns such as content.name make an object of texts.\n\nIf it stops halfway
 24 hours: no message is sent twice. To send a file again on purpose, choose a new --idempotency-key. Exit code 6 if some \
 messages were refused, or skipped because equal ones were sent before.";
 
-const OUTCOME: &[ColumnOf<MessageOutcomeView>] = &[
+const OUTCOME: &[Column<MessageOutcomeView>] = &[
     ("id", |outcome| outcome.id.to_string()),
     ("status", |outcome| outcome.status.to_string()),
     ("why", |outcome| optional(outcome.waiting_for.as_ref().map(|wait| &wait.explanation))),
@@ -140,7 +140,7 @@ pub(super) async fn run(
 
 /// Shows what became of a message during the wait.
 fn show_outcome(output: Output, response: &Answer) -> Result<(), Failure> {
-    output.item_of(&response.body, OUTCOME)?;
+    output.item(&response.body, OUTCOME)?;
     let MessageOutcomeView { id, status, .. } = response.json()?;
     if response.status == 202 {
         output::note(&format!(
