@@ -1,9 +1,7 @@
 //! The fields and parameters that have a fixed set of values. Each set is a schema of the OpenAPI document,
 //! which a field names in `value_type`. The sets of shared bodies are in `hub_types`.
 
-use hub_core::transaction;
 pub use hub_types::enums::*;
-use strum::VariantNames;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
@@ -37,12 +35,6 @@ schemas! {
     /// How a transaction begins.
     TransactionMode = &["one_shot"];
 
-    /// What a participant is asked to do.
-    ParticipantPhase = transaction::Call::VARIANTS;
-
-    /// What a participant has done.
-    ParticipantState = transaction::BranchState::VARIANTS;
-
     /// The state of a saga that has not ended.
     OpenSagaStatus = &["running", "compensating", "stuck"];
 
@@ -55,7 +47,8 @@ schemas! {
 
 #[cfg(test)]
 mod tests {
-    use hub_core::{job, message, port, registry, saga, schedule};
+    use hub_core::{job, message, port, registry, saga, schedule, transaction};
+    use strum::VariantNames;
 
     use super::*;
 
@@ -75,6 +68,8 @@ mod tests {
         assert_eq!(SagaCause::WORDS, hub_core::saga::Cause::VARIANTS);
         assert_eq!(TransactionStatus::WORDS, transaction::Status::VARIANTS);
         assert_eq!(TransactionOutcome::WORDS, transaction::Outcome::VARIANTS);
+        assert_eq!(ParticipantPhase::WORDS, transaction::Call::VARIANTS);
+        assert_eq!(ParticipantState::WORDS, transaction::BranchState::VARIANTS);
         assert_eq!(SagaStatus::WORDS, saga::Status::VARIANTS);
         assert_eq!(SagaStuckReason::WORDS, saga::StuckReason::VARIANTS);
         assert_eq!(SagaMessageOutcome::WORDS, saga::Outcome::VARIANTS);

@@ -32,7 +32,6 @@ mod trace;
 mod traffic;
 pub mod v1;
 mod wait_slots;
-mod webhook;
 
 pub use extract::SESSION_COOKIE;
 pub use hub::{ControlGroup, ControlView, Hub, Ports, ShutdownNotice, UrlPolicy};
@@ -41,7 +40,6 @@ pub use options::Options;
 pub use router::{document, router};
 pub use server::{Server, ServerOptions};
 pub use startup::{WaitReason, serve_startup};
-pub use webhook::{DeliveredMessage, ParticipantAnswer, ParticipantCall, SagaEnd};
 
 // It generates `openapi.json`.
 #[cfg(test)]

@@ -11,12 +11,12 @@ mod webhooks;
 use std::fs;
 use std::path::Path;
 
-use hub_types::problem;
+use hub_types::{problem, webhook};
 use utoipa::OpenApi;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 
 use crate::router::VERSION_PLACEHOLDER;
-use crate::{enums, health, v1, webhook};
+use crate::{enums, health, v1};
 
 /// Set this variable to write the file anew after you have changed a call.
 const UPDATE: &str = "UPDATE_OPENAPI";

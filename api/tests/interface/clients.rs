@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::http::Method;
-use hub_api::{DeliveredMessage, ParticipantCall};
 use hub_core::id::ServiceName;
 use hub_core::message::{Extras, HoldKind};
 use hub_core::port::{Clock, HeldMessage};
@@ -13,6 +12,7 @@ use hub_core::registry::{Instance, Service};
 use hub_core::transaction::{self, Transaction};
 use hub_outbound::delivery::Delivery;
 use hub_outbound::participant::{Callback, check_back_request};
+use hub_types::webhook::{DeliveredMessage, ParticipantCall};
 use serde_json::{Value, json};
 
 use crate::harness::{Call, Harness};

@@ -189,6 +189,12 @@ enums! {
     /// What an entry of a timeline is. `copy`: a subscriber's copy of a publication.
     TimelineKind { Transaction, Saga, Message, Copy }
 
+    /// What a participant is asked to do.
+    ParticipantPhase { Prepare, Commit, Abort }
+
+    /// What a participant has done.
+    ParticipantState { Working, Prepared, ReadOnly, Committed, Aborted }
+
     /// The limit of a backlog.
     BacklogBound { Count, Bytes, Age, Scheduled }
 

@@ -43,3 +43,4 @@ pub mod time;
 pub mod timeline;
 pub mod topic;
 pub mod transaction;
+pub mod webhook;
