@@ -13,12 +13,12 @@ use std::io::IsTerminal as _;
 
 use hub_core::message::DeadReason;
 use hub_types::job::{JobExclusion, JobInput, JobPreview};
+use hub_types::shell::one_line;
 use message_hub_client::{Call, Client, JobAction, MessageView};
 use serde_json::json;
 
 use crate::commands::messages::columns;
-use crate::output::{self, one_line};
-use crate::{Exit, Failure, Output, unregistered};
+use crate::{Exit, Failure, Output, output, unregistered};
 
 /// The messages that a job is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +122,7 @@ pub(crate) async fn run(
         }
         output::note(&describe_matches(&preview, kind, ["matches", "match"]));
         warn_if_rejected(client, kind, &request).await;
-        return output::print_list_of(&preview.newest, columns::JOB_PREVIEW);
+        return output::print_list(&preview.newest, columns::JOB_PREVIEW);
     }
     if matches_none && !output.is_table() {
         output.raw(&response.body)?;

@@ -1,14 +1,15 @@
 //! The table of the attempts of a message: what the target answered, or why it did not.
 
 use hub_core::id::NodeId;
+use hub_types::shell::one_line;
 use message_hub_client::AttemptView;
 
-use crate::output::{ColumnOf, one_line, optional};
+use crate::output::{Column, optional};
 
 /// The longest response of a target in the table, in characters.
 const MAX_RESPONSE_CHARS: usize = 120;
 
-pub(super) const COLUMNS: &[ColumnOf<AttemptView>] = &[
+pub(super) const COLUMNS: &[Column<AttemptView>] = &[
     ("ATTEMPT", |attempt| attempt.number.to_string()),
     ("NODE", |attempt| if is_consumer(attempt) { "consumer".to_owned() } else { attempt.node.to_string() }),
     ("INSTANCE", |attempt| optional(attempt.instance.as_ref())),
