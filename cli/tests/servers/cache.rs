@@ -298,7 +298,9 @@ async fn redis_is_reached_by_tls_and_its_authority_is_checked() -> anyhow::Resul
     node.ready(&http).await?;
     wait_for_cache_status(&http, std::slice::from_ref(&node), "ok").await?;
     http.register(&node.url, "target", &receiver).await?;
-    ensure!(send(&http, &node, "target").await?, "refused");
+    // The limit's key expires a second later for each message, so it outlasts the node's stop.
+    let (accepted, _) = count_accepted(&http, std::slice::from_ref(&node), "target", 120).await?;
+    ensure!(accepted == 120, "{accepted} were accepted");
     node.stop().await;
     let clients = server.redis(&["INFO", "keyspace"]).await?;
     ensure!(clients.contains("db3:"), "another database was used: {clients}");
