@@ -159,7 +159,7 @@ async fn admit_step(
     Ok(action.is_some().then_some(Step { action, compensation, ..step }))
 }
 
-/// Checks the end message like a message from the sender to itinput. The result counts only if `errors` stays empty.
+/// Checks it like a message from the sender to itself. The result counts only if `errors` stays empty.
 async fn admit_end(
     input: &SagaEndInput<'_>,
     admission: &Admission<'_>,
