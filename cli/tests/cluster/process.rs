@@ -20,6 +20,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use secrecy::ExposeSecret as _;
 use serde_json::Value;
 
+use crate::support::{Http, Receiver, TestNode};
+
 const KEY: &str = "a secret key that is long enough for a test";
 
 fn serve(folder: &Path) -> Command {
@@ -167,7 +169,7 @@ impl Requests {
 #[test]
 fn a_context_on_the_command_line_gets_no_token_of_another_cluster() -> anyhow::Result<()> {
     let home = tempfile::tempdir()?;
-    let (url, requests) = mock_hub(vec![("200 OK", r#"{"items":[]}"#); 2])?;
+    let (url, requests) = mock_hub(vec![("200 OK", r#"{"items":[],"default_max_concurrency":8}"#); 2])?;
     let env = [
         ("HOME", home.path().as_os_str()),
         ("OWN_TOKEN", OsStr::new("own")),
@@ -231,29 +233,32 @@ fn the_address_of_another_program_is_not_taken_for_a_hub() -> anyhow::Result<()>
     Ok(())
 }
 
-#[test]
-fn whoever_misspells_the_service_of_a_list_is_told() -> anyhow::Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn whoever_misspells_the_service_of_a_list_is_told() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut node = TestNode::start(folder.path(), &[]).await?;
+    let (http, receiver) = (Http::new(), Receiver::start().await?);
+    node.ready(&http).await?;
+    http.register(&node.url, "target", &receiver).await?;
+
     for words in [
         "dead-letters list --service traget",
         "messages list --target traget",
         "transactions list --participant traget",
         "messages cancel --service traget --yes",
     ] {
-        let (url, _requests) = mock_hub(vec![
-            ("200 OK", r#"{"items":[],"matched":0,"more":false,"newest":[]}"#),
-            ("404 Not Found", r#"{"code":"HUB-1301","title":"No such service"}"#),
-            ("200 OK", r#"{"items":[{"name":"target"}]}"#),
-        ])?;
-        let (exit, text) = run_cli(words, &url)?;
+        let (exit, text) = run_cli(words, &node.url)?;
         let expected = "no service traget is registered; did you mean target?";
         ensure!(exit == Some(0) && text.contains(expected), "{words}: {exit:?}: {text}");
     }
+    node.stop().await;
     Ok(())
 }
 
 #[test]
 fn people_read_why_a_node_is_degraded() -> anyhow::Result<()> {
-    let checks = r#"{"checks":{"disk":{"status":"ok","detail":"-"},"store":{"status":"degraded","detail":"is slow"}}}"#;
+    let checks = r#"{"status":"degraded","node_id":1,"version":"0.7.0","leaders":{"control":1},
+        "checks":{"disk":{"status":"ok","detail":"-"},"store":{"status":"degraded","detail":"is slow"}}}"#;
     let (url, _requests) =
         mock_hub(vec![("200 OK", "degraded"), ("200 OK", checks), ("200 OK", "degraded")])?;
     let (exit, text) = run_cli("health", &url)?;
@@ -274,28 +279,26 @@ fn a_recovery_without_a_folder_names_the_folder() -> anyhow::Result<()> {
     Ok(())
 }
 
-#[test]
-fn scripts_find_on_standard_output_what_has_changed() -> anyhow::Result<()> {
-    let hub = TcpListener::bind("127.0.0.1:0")?;
-    let url = hub.local_addr()?.to_string();
-    let cases = [
-        ("services pause stock", r#"{"name":"stock","paused":true}"#, "paused true"),
-        ("breakers reset stock", r#"{"service":"stock","state":"closed"}"#, "state closed"),
-        (
-            "services test stock",
-            r#"{"message_id":"019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10","status":"delivered","attempt":{"outcome":"delivered"}}"#,
-            "outcome delivered",
-        ),
-    ];
-    let _answers =
-        std::thread::spawn(move || cases.iter().try_for_each(|(_, body, _)| respond_once(&hub, body)));
-    for (words, _, wanted) in cases {
+#[tokio::test(flavor = "multi_thread")]
+async fn scripts_find_on_standard_output_what_has_changed() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut node = TestNode::start(folder.path(), &[]).await?;
+    let (http, receiver) = (Http::new(), Receiver::start().await?);
+    node.ready(&http).await?;
+    http.register(&node.url, "stock", &receiver).await?;
+
+    for (words, wanted) in [
+        ("services test stock", "outcome delivered"),
+        ("breakers reset stock", "state closed"),
+        ("services pause stock", "paused true"),
+    ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_message-hub"));
-        let output = command.args(words.split(' ')).args(["--url", &url]).env_clear().output()?;
+        let output = command.args(words.split(' ')).args(["--url", &node.url]).env_clear().output()?;
         let printed = String::from_utf8(output.stdout)?;
         let mut lines = printed.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
         ensure!(output.status.success() && lines.any(|line| line == wanted), "{words}: {printed}");
     }
+    node.stop().await;
     Ok(())
 }
 
