@@ -3025,22 +3025,7 @@ export interface components {
       version?: string | null;
     };
     /**
-     * @description The state of one relay or bridge, and what a bridge has refused.
-     * @example {
-     *       "failing_seconds": 0,
-     *       "oldest_seconds": 12,
-     *       "refused_rows": 1,
-     *       "relay_id": "5f0c",
-     *       "rows": 3,
-     *       "service": "character",
-     *       "stopped": false
-     *     }
-     */
-    RelayReportBody: components["schemas"]["RelayReportInput"] & {
-      refusals?: components["schemas"]["BridgeRefusals"] | null;
-    };
-    /**
-     * @description The state of one relay. It holds nothing of what the rows say.
+     * @description The state of one relay or bridge. It holds nothing of what the rows say.
      * @example {
      *       "failing_seconds": 0,
      *       "oldest_seconds": 12,
@@ -3064,6 +3049,7 @@ export interface components {
        * @description The age of the first row.
        */
       oldest_seconds: number;
+      refusals?: components["schemas"]["BridgeRefusals"] | null;
       /**
        * Format: int32
        * @description Those of them that the hub has refused.
@@ -4061,7 +4047,7 @@ export interface components {
       items: components["schemas"]["ServiceView"][];
       /** @description Where the next page starts; null at the end. */
       next_cursor: string | null;
-      /** @description Whether settings have owners, which they do once the upgrade to 0.6 is finished. */
+      /** @description Always true. Without it, `apply` of 0.6 would not claim a manifest's settings. Version 0.8 removes it. */
       records_owners?: boolean;
     };
     /** @description Why deliveries to a service are paused. */
@@ -4195,7 +4181,7 @@ export interface components {
       overridden?: {
         [key: string]: unknown;
       };
-      /** @description Who has set each setting, such as `retry.max_retries`: `registration`, `manifest` or `operator`. Any other has its default, or was set before version 0.6. Absent until the upgrade to 0.6 is finished. */
+      /** @description Who has set each setting, such as `retry.max_retries`: `registration`, `manifest` or `operator`. Any other has its default, or was set before version 0.6. */
       owners?: {
         [key: string]: string;
       } | null;
@@ -5007,7 +4993,7 @@ export interface components {
      * @description Whether a node's window is known.
      * @enum {string}
      */
-    WindowStatus: "seen" | "unused" | "unreachable" | "unsaid";
+    WindowStatus: "seen" | "unused" | "unreachable";
     /** @description One node's view of the target, from its own calls. A node stops sending as soon as it calls the target unhealthy. Unless `status` is `seen`, only `node_id` and `status` are present. */
     WindowView: {
       counts?: components["schemas"]["CountsView"] | null;

@@ -768,12 +768,13 @@ class ReceiveInput(TypedDict):
 
 class RelayReportInput(TypedDict):
     """
-    The state of one relay. It holds nothing of what the rows say.
+    The state of one relay or bridge. It holds nothing of what the rows say.
     """
 
     bridge: NotRequired[bool]
     failing_seconds: int
     oldest_seconds: int
+    refusals: NotRequired[BridgeRefusals | None]
     refused_rows: int
     relay_id: str
     rows: int
@@ -1494,7 +1495,7 @@ class WaitingFor(TypedDict):
     until: NotRequired[str | None]
 
 
-WindowStatus: TypeAlias = Literal['seen', 'unused', 'unreachable', 'unsaid']
+WindowStatus: TypeAlias = Literal['seen', 'unused', 'unreachable']
 
 
 class WindowView(TypedDict):
@@ -2217,14 +2218,6 @@ class RegistrationInput(TypedDict):
     transactions: NotRequired[TransactionsInput | None]
     url: NotRequired[str | None]
     version: NotRequired[str | None]
-
-
-class RelayReportBody(RelayReportInput):
-    """
-    The state of one relay or bridge, and what a bridge has refused.
-    """
-
-    refusals: NotRequired[BridgeRefusals | None]
 
 
 class RevocationPage(TypedDict):
