@@ -1,4 +1,6 @@
 //! Turns the bytes of files and environment variables into text.
+//!
+//! `encoding_rs`'s `decode` does not serve here: it replaces a wrong byte, and a refusal must name its line.
 
 use std::borrow::Cow;
 
