@@ -45,7 +45,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Its users must not compile the state machines of core.
     ("message-hub-client", &["hub-types", "hub-tls"]),
     // They start nodes as processes.
-    ("hub-devtools", &["hub-core", "hub-outbound", "hub-platform", "message-hub-client"]),
+    ("hub-devtools", &["hub-types", "hub-core", "hub-outbound", "hub-platform", "message-hub-client"]),
     // They are clients of the hub, which run beside an application.
     ("hub-daemon", &["hub-types", "message-hub-client"]),
     ("hub-bridge", &["hub-types", "hub-core", "hub-daemon", "hub-storage", "message-hub-client"]),

@@ -89,6 +89,7 @@ mod tests {
         let body = request_body([(text.as_str(), &context); 2]);
 
         let input = BatchInput { messages: vec![message; 2], contexts: Some(vec![context; 2]) };
-        assert_eq!(body, serde_json::to_string(&input).unwrap());
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&body).unwrap(), json!(input));
+        assert_eq!(body.matches(&text).count(), 2, "the messages keep their bytes");
     }
 }
