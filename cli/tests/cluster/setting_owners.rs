@@ -49,6 +49,22 @@ async fn an_operators_limit_and_a_manifests_retries_survive_a_workers_restart() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_a_new_service_needs_an_address() -> anyhow::Result<()> {
+    let (mut node, folder) = start().await?;
+    let user = User { home: folder.path(), url: &node.url };
+    restart_worker(&user).await?;
+    let instances = setting(&user, "/instances/0/url").await?;
+
+    user.succeed("services register stock --rate 7").await?;
+    assert_eq!(setting(&user, "/delivery/rate_per_second").await?, 7);
+    assert_eq!(setting(&user, "/instances/0/url").await?, instances);
+
+    assert_eq!(user.run("services register stokc --rate 7").await?.0, Some(2));
+    node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unset_gives_a_limit_back_to_the_registration() -> anyhow::Result<()> {
     let (mut node, folder) = start().await?;
     let user = User { home: folder.path(), url: &node.url };

@@ -35,7 +35,7 @@ pub(super) struct Register {
     #[arg(required_unless_present = "file")]
     name: Option<ServiceName>,
     /// The base URL of each instance.
-    #[arg(value_name = "ADDRESS", required_unless_present_any = ["file", "mode", "ordering"], required_if_eq("mode", "push"), value_parser = Addresses::parse)]
+    #[arg(value_name = "ADDRESS", required_if_eq("mode", "push"), value_parser = Addresses::parse)]
     addresses: Vec<Addresses>,
     /// Whether the hub calls its instances, or its consumers receive messages [default: as it is, or push].
     #[arg(long, value_parser = one_of::<DeliveryMode>(DeliveryMode::WORDS), conflicts_with = "file")]
@@ -117,6 +117,9 @@ impl Register {
         let before = existing::read(client, &requested.name).await?;
         let call = match &before {
             Some(before) if self.file.is_none() => self.change_call(before),
+            None if self.file.is_none() && self.addresses.is_empty() && self.mode.is_none() => {
+                return Err(Failure::Usage("a new service needs an ADDRESS, or --mode pull".to_owned()));
+            }
             _ => self.call_with_body(body),
         };
 
