@@ -345,6 +345,19 @@ fn the_checks_of_every_node_are_shown() {
 }
 
 #[test]
+fn a_lost_node_is_removed_only_while_a_majority_answers() {
+    let advice = |live: [bool; 3]| {
+        let nodes = [1, 2, 3].map(|id| fixtures::node(json!({"id": id, "live": live[id - 1]})));
+        let mut cluster = fixtures::cluster(json!({"nodes": nodes}));
+        cluster["groups"]["control"]["voters"] = json!([1, 2, 3]);
+        let text = page(api("/api/v1/cluster", cluster), "/ui/cluster");
+        ["cluster remove 3", "cluster recover"].map(|command| text.contains(command))
+    };
+    assert_eq!(advice([true, true, false]), [true, false]);
+    assert_eq!(advice([true, false, false]), [false, true]);
+}
+
+#[test]
 fn a_response_that_cannot_be_read_is_an_error_and_no_empty_list() {
     let api = api("/api/v1/other", Value::Null).route("/api/v1/messages", get(|| async { r#"{"items": ["# }));
     for path in ["/ui/messages", "/ui/messages.csv"] {

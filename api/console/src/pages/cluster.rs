@@ -43,6 +43,13 @@ pub(crate) async fn page(request: PageRequest, me: Viewer) -> Result<Page, Probl
 }
 
 impl ClusterPage<'_> {
+    /// Whether a majority of the voters answers. Without that, no node can be removed.
+    fn has_quorum(&self) -> bool {
+        let voters = &self.cluster.groups.control.voters;
+        let live = self.cluster.nodes.iter().filter(|node| node.live && voters.contains(&node.id));
+        live.count() > voters.len() / 2
+    }
+
     fn led_groups(&self, node: &NodeView) -> Vec<String> {
         let led = self.cluster.groups.iter().filter(|(_, group)| group.leader == Some(node.id));
         led.map(|(name, _)| name.to_string()).collect()
