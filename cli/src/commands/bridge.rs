@@ -17,7 +17,7 @@ use crate::{Failure, arg_parsers, daemon_args, definition, time_args};
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The routes, in YAML or JSON; - for standard input.
-    #[arg(long, short, value_name = "FILE")]
+    #[arg(long, short, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     file: String,
     /// The applications' RabbitMQ: amqp://USER:PASSWORD@HOST/VHOST, or amqps:// for TLS. For failover, list
     /// the URLs of several nodes, separated by commas.

@@ -54,3 +54,30 @@ pub(crate) fn complete_if_requested() {
     }
     CompleteEnv::with_factory(Cli::command).var(COMPLETE_VAR).complete();
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::{Command, ValueHint};
+
+    use super::*;
+
+    fn file_hints(command: &Command) -> Vec<(String, ValueHint)> {
+        let is_file = |arg: &&clap::Arg| {
+            arg.get_value_names().is_some_and(|names| names.iter().any(|name| name.starts_with("FILE")))
+        };
+        let own = command.get_arguments().filter(is_file);
+        own.map(|arg| (format!("{} {}", command.get_name(), arg.get_id()), arg.get_value_hint()))
+            .chain(command.get_subcommands().flat_map(file_hints))
+            .collect()
+    }
+
+    #[test]
+    fn every_file_argument_is_completed_with_paths() {
+        let hints = file_hints(&Cli::command());
+        assert!(hints.iter().any(|(name, _)| name == "apply file"), "{hints:?}");
+
+        let is_path = |hint| matches!(hint, ValueHint::FilePath | ValueHint::AnyPath);
+        let others: Vec<_> = hints.iter().filter(|(_, hint)| !is_path(*hint)).collect();
+        assert!(others.is_empty(), "{others:?}");
+    }
+}

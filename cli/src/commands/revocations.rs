@@ -74,7 +74,7 @@ struct TokenSelection {
     #[arg(long, value_name = "ID")]
     token_id: Option<String>,
     /// The token in this file; - reads standard input.
-    #[arg(long, value_name = "FILE|-")]
+    #[arg(long, value_name = "FILE|-", value_hint = clap::ValueHint::FilePath)]
     file: Option<String>,
 }
 

@@ -27,7 +27,7 @@ use crate::{Exit, Failure, Output, arg_parsers, output};
 #[command(after_help = "To start a file from what is registered: message-hub export > hub.yaml")]
 pub(crate) struct Args {
     /// The manifest; - reads standard input.
-    #[arg(long, short = 'f', value_name = "FILE|-")]
+    #[arg(long, short = 'f', value_name = "FILE|-", value_hint = clap::ValueHint::FilePath)]
     file: String,
     /// Check the file and show the difference, but change nothing.
     #[arg(long)]

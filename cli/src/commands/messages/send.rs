@@ -40,7 +40,7 @@ pub(super) struct Send {
     content: Option<String>,
     /// Send every message of this file: JSON Lines, a JSON array, or CSV with a header; - reads standard
     /// input. The other options apply to each message that does not set its own value.
-    #[arg(long, value_name = "FILE|-")]
+    #[arg(long, value_name = "FILE|-", value_hint = clap::ValueHint::FilePath)]
     file: Option<String>,
     /// A part of the file was sent before: skip those messages without a list, and without exit code 6.
     #[arg(long, requires = "file")]

@@ -51,7 +51,7 @@ enum Command {
     #[command(after_help = EXAMPLE)]
     Start {
         /// Its definition, as JSON or YAML; - reads standard input.
-        #[arg(long, short = 'f', value_name = "FILE|-")]
+        #[arg(long, short = 'f', value_name = "FILE|-", value_hint = clap::ValueHint::FilePath)]
         file: String,
         /// Wait for its end, for up to 1m. Exit code 1 if it was compensated, 4 if it is still open.
         #[arg(long, value_parser = time_args::wait_seconds(1), value_name = "DURATION")]

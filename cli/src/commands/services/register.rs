@@ -45,7 +45,8 @@ pub(super) struct Register {
     #[arg(long, value_parser = one_of::<KeyOrdering>(KeyOrdering::WORDS), conflicts_with = "file")]
     ordering: Option<KeyOrdering>,
     /// The registration as JSON; - reads standard input.
-    #[arg(long, value_name = "FILE|-", conflicts_with_all = ["name", "addresses", "path", "attempt_timeout", "types", "tags",
+    #[arg(long, value_name = "FILE|-", value_hint = clap::ValueHint::FilePath,
+        conflicts_with_all = ["name", "addresses", "path", "attempt_timeout", "types", "tags",
         "health_check", "health_interval", "max_concurrency", "min_concurrency", "rate"])]
     file: Option<String>,
     /// Path of deliveries [default: /messages].

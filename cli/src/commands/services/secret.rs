@@ -23,7 +23,7 @@ enum Command {
         #[command(flatten)]
         service: Name,
         /// Take the secret from this file instead: base64 of 24 to 64 bytes; - reads standard input.
-        #[arg(long, value_name = "FILE|-")]
+        #[arg(long, value_name = "FILE|-", value_hint = clap::ValueHint::FilePath)]
         secret_file: Option<String>,
     },
 }
