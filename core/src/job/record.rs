@@ -78,7 +78,7 @@ pub enum JobList {
     /// The dead letters that block their ordering keys. A job that keeps the order of keys begins with them:
     /// the others may wait for a backlog that only these can drain.
     DeadHeads,
-    /// The other messages with a key. The job reads them through a [`KeyOrder`](super::KeyOrder).
+    /// The other messages with a key. The job reads them through the workers' `KeyOrder`.
     Keyed,
     /// Those without a key.
     Unkeyed,

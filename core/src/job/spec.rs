@@ -59,7 +59,7 @@ impl Action {
         matches!(self, Self::Replay | Self::Resend | Self::Backfill)
     }
 
-    /// Whether it takes the messages of an ordering key one by one, in a [`KeyOrder`](super::KeyOrder).
+    /// Whether it takes the messages of an ordering key one by one, in the workers' `KeyOrder`.
     pub const fn follows_key_order(self) -> bool {
         matches!(self, Self::Cancel) || self.fills_backlog()
     }
