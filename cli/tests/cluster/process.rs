@@ -14,13 +14,14 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use hub_core::access::Scope;
 use hub_devtools::token::Claims;
+use hub_node_workers::clock::SystemTimeSource;
 use hub_test_servers::ClosedPort;
 use hub_types::cluster::ClusterView;
 use rustix::process::{Pid, Signal, kill_process};
 use secrecy::ExposeSecret as _;
 use serde_json::Value;
 
-use crate::support::{Http, Receiver, TestNode};
+use crate::support::{Http, Receiver, single_node};
 
 const KEY: &str = "a secret key that is long enough for a test";
 
@@ -236,10 +237,8 @@ fn the_address_of_another_program_is_not_taken_for_a_hub() -> anyhow::Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn whoever_misspells_the_service_of_a_list_is_told() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut node = TestNode::start(folder.path(), &[]).await?;
-    let (http, receiver) = (Http::new(), Receiver::start().await?);
-    node.ready(&http).await?;
-    http.register(&node.url, "target", &receiver).await?;
+    let receiver = Receiver::start().await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &Http::new(), &receiver).await?;
 
     for words in [
         "dead-letters list --service traget",
@@ -282,15 +281,13 @@ fn a_recovery_without_a_folder_names_the_folder() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_find_on_standard_output_what_has_changed() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut node = TestNode::start(folder.path(), &[]).await?;
-    let (http, receiver) = (Http::new(), Receiver::start().await?);
-    node.ready(&http).await?;
-    http.register(&node.url, "stock", &receiver).await?;
+    let receiver = Receiver::start().await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &Http::new(), &receiver).await?;
 
     for (words, wanted) in [
-        ("services test stock", "outcome delivered"),
-        ("breakers reset stock", "state closed"),
-        ("services pause stock", "paused true"),
+        ("services test target", "outcome delivered"),
+        ("breakers reset target", "state closed"),
+        ("services pause target", "paused true"),
     ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_message-hub"));
         let output = command.args(words.split(' ')).args(["--url", &node.url]).env_clear().output()?;
