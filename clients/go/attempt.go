@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"net/http/httptrace"
@@ -49,7 +48,7 @@ func (c *Client) attempt(ctx context.Context, node string, call call, timeout ti
 	}
 	defer response.Body.Close()
 
-	body, err := io.ReadAll(response.Body)
+	body, err := readBody(response.Body, response.ContentLength)
 	if err != nil {
 		return nil, &callFailure{cause: noResponse(node, err), unknown: true}
 	}

@@ -93,6 +93,8 @@ func NewClient(config Config) (*Client, error) {
 		return nil, err
 	}
 
+	// Without ForceAttemptHTTP2, this speaks only HTTP/1.1, where a timeout closes its connection. With HTTP/2,
+	// all later requests would go on using a connection whose peer is lost.
 	var transport http.RoundTripper = &http.Transport{
 		Proxy:               proxy,
 		DialContext:         (&net.Dialer{Timeout: connectTimeout}).DialContext,

@@ -30,15 +30,19 @@ func TestAWrongSettingIsRefusedAtOnce(t *testing.T) {
 	}
 }
 
+func writeCAFile(t *testing.T, node *httptest.Server) string {
+	path := filepath.Join(t.TempDir(), "ca.pem")
+	certificate := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: node.Certificate().Raw})
+	wantError(t, os.WriteFile(path, certificate, 0o600), nil)
+	return path
+}
+
 func TestANodeWithItsOwnAuthorityNeedsTheCAFile(t *testing.T) {
 	node := httptest.NewTLSServer(accept)
 	defer node.Close()
 	wantError(t, send(t, newClient(t, Config{URL: node.URL, Timeout: 500 * time.Millisecond})), ErrNotAccepted)
 
-	path := filepath.Join(t.TempDir(), "ca.pem")
-	certificate := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: node.Certificate().Raw})
-	wantError(t, os.WriteFile(path, certificate, 0o600), nil)
-	t.Setenv("MESSAGE_HUB_CA_FILE", path)
+	t.Setenv("MESSAGE_HUB_CA_FILE", writeCAFile(t, node))
 
 	wantError(t, send(t, newClient(t, Config{URL: node.URL})), nil)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 )
@@ -23,6 +24,15 @@ func decodeJSON(data []byte, value any) error {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.UseNumber()
 	return decoder.Decode(value)
+}
+
+// readBody allocates once if the length is known. io.ReadAll would copy a large body five times as it grows.
+func readBody(reader io.Reader, length int64) ([]byte, error) {
+	const maxTrustedLength = 16 << 20
+
+	buffer := bytes.NewBuffer(make([]byte, 0, min(max(length, 0), maxTrustedLength)+bytes.MinRead))
+	_, err := buffer.ReadFrom(reader)
+	return buffer.Bytes(), err
 }
 
 // canonicalJSON sorts the fields of all objects, so that their order does not make two values differ.

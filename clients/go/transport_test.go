@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -47,4 +49,27 @@ func TestACallIsNotAcceptedIfAnotherHTTPTransportNeverConnects(t *testing.T) {
 	refuse := func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
 
 	wantError(t, sendThrough(t, &http.Transport{DialContext: refuse}), ErrNotAccepted)
+}
+
+func TestAConnectionThatStopsRespondingIsNotUsedAgainOverHTTPS(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var deadConnection atomic.Value
+	node := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if deadConnection.CompareAndSwap(nil, r.RemoteAddr) {
+			cancel()
+			<-t.Context().Done()
+		} else if deadConnection.Load() == r.RemoteAddr {
+			t.Error("the dead connection is used again")
+		}
+		accept(w, r)
+	}))
+	node.EnableHTTP2 = true
+	node.StartTLS()
+	t.Cleanup(node.Close)
+	client := newClient(t, Config{URL: node.URL, CAFile: writeCAFile(t, node)})
+
+	_, err := client.Send(ctx, "mail", "welcome", nil)
+	wantUnknownOutcome(t, err)
+
+	wantError(t, send(t, client), nil)
 }
