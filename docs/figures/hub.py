@@ -58,9 +58,13 @@ class Hub:
 
 @contextmanager
 def start_hub(
-    program: Path, nodes: int, receiver: Receiver, link: Link | None = None, database_url: str | None = None
+    program: Path,
+    nodes: int,
+    receiver: Receiver | None,
+    link: Link | None = None,
+    database_url: str | None = None,
 ) -> Iterator[Hub]:
-    """Yields the leader of nodes that reach each other through `link`."""
+    """Yields the leader of nodes that reach each other through `link`. With no receiver, SERVICE pulls."""
     settings = SETTINGS | ({"DATABASE_URL": database_url} if database_url else {})
     token = run(program, "token", "--service", SERVICE, "--scope", SCOPES, **SETTINGS).strip()
     with TemporaryDirectory(prefix="figures-") as folder, ExitStack() as stack:
@@ -79,5 +83,6 @@ def start_hub(
         members = [Hub(url, token, Path(folder), pids) for url in urls]
         wait_until("all nodes vote", members[0].is_formed)
         leader = next(filter(Hub.leads, members))
-        leader.call("POST", "services/register", {"name": SERVICE, "url": receiver.url})
+        delivery = {"url": receiver.url} if receiver else {"delivery": {"mode": "pull"}}
+        leader.call("POST", "services/register", {"name": SERVICE, **delivery})
         yield leader
