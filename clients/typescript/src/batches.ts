@@ -3,11 +3,13 @@
 import { mayConfirm } from "./commits.js";
 import { codes, hasCode, NotAcceptedError } from "./errors.js";
 import { stringify } from "./json.js";
+import { newKey } from "./keys.js";
 import { toInput } from "./message-input.js";
 import type { MessageOptions } from "./message.js";
+import { path } from "./paths.js";
 import type { Schemas } from "./schema.js";
 import { traceSend } from "./tracing.js";
-import { newKey, path, type Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 import { warnOnce } from "./warnings.js";
 
 /** Only the local commit lies between the hold and the confirmation, so the hub can ask soon. */

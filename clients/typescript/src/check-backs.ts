@@ -2,9 +2,10 @@
 
 import { CHECK_BACK } from "./batches.js";
 import type { Database } from "./database.js";
+import { path } from "./paths.js";
 import type { Schemas } from "./schema.js";
 import { sleep } from "./timers.js";
-import { path, type Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 
 export async function pollCheckBacks(
   transport: Transport,

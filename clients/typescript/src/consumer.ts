@@ -8,10 +8,11 @@ import { inRange, refuseUnknown } from "./config.js";
 import { isRefusal } from "./errors.js";
 import { Leases, type Lease } from "./leases.js";
 import type { Envelope } from "./message.js";
+import { path } from "./paths.js";
 import type { Receiver } from "./receiver.js";
 import type { Schemas } from "./schema.js";
 import { aborted, DAY_MS, settledWithin, sleep } from "./timers.js";
-import { path, type Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 
 export interface ConsumeOptions {
   /** How many handlers run at a time, up to 1,000; default 10. */
@@ -69,7 +70,7 @@ export class Consumer {
   }
 
   async run(): Promise<void> {
-    await this.transport.checkToken();
+    this.transport.checkToken();
 
     const termination = new AbortController();
     const terminate = () => {

@@ -1,9 +1,10 @@
 /** Sends an instance's heartbeats in the background. */
 
 import { codes, hasCode } from "./errors.js";
+import { path } from "./paths.js";
 import type { Schemas } from "./schema.js";
 import { sleep } from "./timers.js";
-import { path, type Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 
 /** Runs until the result is aborted. Calls `register` if the hub has removed the instance. */
 export function startHeartbeats(

@@ -7,6 +7,7 @@ import { runSend } from "./handler-sends.js";
 import { startHeartbeats } from "./heartbeats.js";
 import { toInput, type Recipient } from "./message-input.js";
 import type { MessageOptions } from "./message.js";
+import { path } from "./paths.js";
 import { withTenant } from "./propagation.js";
 import type { Receiver } from "./receiver.js";
 import { awaitReply } from "./replies.js";
@@ -24,7 +25,7 @@ import type { Schemas } from "./schema.js";
 import { Scope } from "./scope.js";
 import { DAY_MS } from "./timers.js";
 import { recordMessageId, traceSend } from "./tracing.js";
-import { path, Transport, type Call } from "./transport.js";
+import { Transport, type Call } from "./transport.js";
 import { requireSchema, type StandardSchema } from "./validation.js";
 
 export interface CallOptions {

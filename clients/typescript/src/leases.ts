@@ -3,9 +3,10 @@
 import type { Attempt } from "./attempt.js";
 import { codes, hasCode, isRefusal } from "./errors.js";
 import { DROPPED_REPLY, NO_REPLY, type Failure } from "./outcome.js";
+import { path } from "./paths.js";
 import type { Schemas } from "./schema.js";
 import { sleep } from "./timers.js";
-import { path, type Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 import { unreadableHeaders } from "./unreadable.js";
 
 /** After an outage, the hub waits only ten seconds for an extension. */

@@ -8,8 +8,8 @@ import { errorResponse } from "./http.js";
 import type { Hub } from "./hub.js";
 import { Reject } from "./message.js";
 import { awaitResult, requireDone } from "./outcome.js";
+import { path } from "./paths.js";
 import type { Schemas } from "./schema.js";
-import { path } from "./transport.js";
 
 type Metadata = Record<string, unknown>;
 

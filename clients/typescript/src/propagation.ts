@@ -17,15 +17,6 @@ export function inherited(): TraceContext & { correlationId?: string } {
   return { ...currentTrace(), correlationId: typeof id === "string" && !id.includes("\0") ? id : undefined };
 }
 
-export function inheritedHeaders(): Record<string, string> {
-  const { traceparent, tracestate, correlationId } = inherited();
-  return {
-    ...(traceparent && { traceparent }),
-    ...(tracestate && { tracestate }),
-    ...(correlationId && { "hub-correlation-id": encodeURIComponent(correlationId) }),
-  };
-}
-
 /** The body of a message or saga, with its own tenant or else that of the handled message. */
 export function withTenant<Body extends object>(body: Body & { tenant?: string | null }): Body {
   const tenant = body.tenant ?? currentAttempt.getStore()?.message.tenant;

@@ -6,11 +6,11 @@ import { timestampAgo, type SqlValue } from "./adapter.js";
 import type { Database } from "./database.js";
 import { codes, hasCode } from "./errors.js";
 import type { Hub } from "./hub.js";
+import { path } from "./paths.js";
 import { MAX_WAIT_DAYS } from "./sagas.js";
 import type { Schemas } from "./schema.js";
 import type { RecordTable } from "./tables.js";
 import { DAY_MS } from "./timers.js";
-import { path } from "./transport.js";
 
 type EndTest = (id: string) => boolean | Promise<boolean>;
 

@@ -2,9 +2,10 @@
 
 import { warnIfInTransaction } from "./direct-writes.js";
 import { describeCause, ReplyError, ReplyTimeoutError } from "./errors.js";
+import { newKey } from "./keys.js";
 import type { Schemas } from "./schema.js";
 import { recordMessageId } from "./tracing.js";
-import { newKey, type Call, type Transport } from "./transport.js";
+import type { Call, Transport } from "./transport.js";
 import { validate, type StandardSchema } from "./validation.js";
 
 type Outcome = Schemas["MessageOutcomeView"];

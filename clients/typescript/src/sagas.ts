@@ -1,10 +1,11 @@
 /** The requests that start, signal and abort a saga, and the wait for its end. */
 
 import type { Hub } from "./hub.js";
+import { path } from "./paths.js";
 import { withTenant } from "./propagation.js";
 import { MAX_WAIT_MS } from "./replies.js";
 import type { Schemas } from "./schema.js";
-import { path, type Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 
 export interface SagaOptions {
   /** Names the saga among those of this service. It is free again only once the saga is compensated. */

@@ -69,7 +69,7 @@ export function recordMessageId(id: string): void {
   spanOf(providers().context?.active())?.setAttribute("messaging.message.id", id);
 }
 
-/** An instrumented `fetch` would make a span for each empty poll, and add a second `traceparent`. */
+/** An instrumented `node:http` would make a span for each empty poll, and add a second `traceparent`. */
 export function untraced<T>(work: () => T): T {
   const { context } = providers();
   return context ? context.with(context.active().setValue(SUPPRESS_TRACING, true), work) : work();

@@ -1,9 +1,6 @@
 /** Runs a call: fails over between the nodes, and retries with the same idempotency key and the same bytes. */
 
-import { randomBytes } from "node:crypto";
-
 import { inRange, nodeUrls, parseToken, refuseUnknown, type ClientOptions, type Logger } from "./config.js";
-import { DevDiscovery } from "./dev.js";
 import { warnIfInTransaction } from "./direct-writes.js";
 import {
   codes,
@@ -16,17 +13,20 @@ import {
   type Problem,
 } from "./errors.js";
 import { stringify } from "./json.js";
-import { inheritedHeaders } from "./propagation.js";
-import { DAY_MS, sleep, unlessAborted } from "./timers.js";
-import { TokenFile, tokenFromEnvironment } from "./token-file.js";
-import { untraced } from "./tracing.js";
+import { keyText, newKey } from "./keys.js";
+import { isIdempotent } from "./paths.js";
+import { inherited } from "./propagation.js";
+import { DAY_MS, sleep } from "./timers.js";
+import { DevDiscovery } from "./transport/dev.js";
+import { startAttempt, type ApiRequest, type CallContext } from "./transport/requests.js";
+import type { AttemptOutcome, Success } from "./transport/responses.js";
+import { TokenFile, tokenFromEnvironment } from "./transport/token-file.js";
+import { callForToken, type TokenFunction, type TokenSource } from "./transport/tokens.js";
 
 const INITIAL_BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 2000;
 /** With less time, an attempt would only turn a certain failure into an unknown outcome. */
 const MIN_ATTEMPT_MS = 250;
-/** The codes of errors about a node's certificate. */
-const UNTRUSTED = /CERT|UNABLE_TO_VERIFY/;
 
 export interface Call {
   body?: unknown;
@@ -39,47 +39,11 @@ export interface Call {
   signal?: AbortSignal;
 }
 
-/** Not a `Request`, which `fetch` would copy, piping its body through a further stream. */
-interface HttpRequest {
-  url: string;
-  method: string;
-  headers: Record<string, string>;
-  body?: string;
-}
-
-interface Success<T = unknown> {
-  result: T;
-  /** Whether an earlier request with the same key had made the result. */
-  isRepeat: boolean;
-}
-
-interface FailedAttempt {
-  problem: Problem;
-  mayHaveSucceeded: boolean;
-  /** Absent if a retry would not help. */
-  retryAfterMs?: number;
-  /** What the token function or file threw. */
-  tokenError?: Error;
-}
-
-/** An idempotency key. It begins with the time, which keeps the hub's index of keys compact. */
-export function newKey(): string {
-  return `${Date.now().toString(16).padStart(12, "0")}-${randomBytes(10).toString("hex")}`;
-}
-
-/** A path in which no segment can act as two, or as `..`. */
-export function path(...segments: string[]): string {
-  if (segments.some((segment) => !segment || segment === "." || segment === "..")) {
-    throw new TypeError("a name must not be empty, '.' or '..'");
-  }
-  return segments.map((segment) => `/${encodeURIComponent(segment)}`).join("");
-}
-
 export class Transport {
   readonly logger: Logger;
   readonly timeoutMs: number;
   #urls: string[];
-  #token: NonNullable<ClientOptions["token"]> | TokenFile | DevDiscovery;
+  #token: TokenSource | TokenFunction;
   /** The index of the node that is asked first. */
   #preferred = 0;
 
@@ -103,7 +67,13 @@ export class Transport {
     const { waitMs = 0, timeoutMs = this.timeoutMs + waitMs, signal } = call;
     const idempotencyKey = keyText(call.idempotencyKey ?? newKey());
     const body = call.body === undefined ? undefined : stringify(call.body);
-    const inherited = method === "POST" ? inheritedHeaders() : {};
+    const request = {
+      method,
+      target,
+      context: contextOf(method, idempotencyKey),
+      headers: call.headers,
+      body,
+    };
     // A call that has begun at the hub of a test must not go on at the real one.
     const urls = this.#urls;
     const nodes = urls.length;
@@ -117,17 +87,8 @@ export class Transport {
     let tokenError: Error | undefined;
 
     for (let attempts = 1; !signal?.aborted; attempts++) {
-      const headers = {
-        ...inherited,
-        ...call.headers,
-        ...(body !== undefined && { "content-type": "application/json" }),
-        "idempotency-key": encodeURI(idempotencyKey),
-      };
-      const outcome = await this.#authorizedAttempt(
-        { url: `${urls[node]}/api/v1${target}`, method, headers, body },
-        Math.min(attemptMs, deadline - performance.now()),
-        signal,
-      );
+      const limitMs = Math.max(Math.min(attemptMs, deadline - performance.now()), MIN_ATTEMPT_MS);
+      const outcome = await this.#attempt(urls[node]!, request, limitMs, signal);
       if ("result" in outcome) return outcome as Success<T>;
 
       tokenError = outcome.tokenError;
@@ -178,9 +139,10 @@ export class Transport {
     };
   }
 
-  /** Rejects for a wrong setting: a malformed token, or a file that has never had one. */
-  async checkToken(): Promise<void> {
-    if (typeof this.#token === "string" || this.#token instanceof TokenFile) await this.#currentToken("");
+  /** Throws for a wrong setting: a malformed token, or a file that has never had one. */
+  checkToken(): void {
+    if (typeof this.#token === "string") parseToken(this.#token);
+    if (this.#token instanceof TokenFile) this.#token.tokenFor();
   }
 
   /** Whether the hub has refused a token that its file may yet replace. */
@@ -188,122 +150,42 @@ export class Transport {
     return this.#token instanceof TokenFile && error instanceof HubError && error.status === 401;
   }
 
-  async #currentToken(url: string): Promise<string> {
-    const source = this.#token;
-    if (source instanceof DevDiscovery) return source.tokenFor(url);
-    if (source instanceof TokenFile) return source.current();
-    return parseToken(typeof source === "string" ? source : await source());
-  }
-
-  async #authorizedAttempt(
-    request: HttpRequest,
+  async #attempt(
+    node: string,
+    request: ApiRequest,
     timeoutMs: number,
     signal?: AbortSignal,
-  ): Promise<Success | FailedAttempt> {
-    const isFunction = typeof this.#token === "function";
-    try {
-      const timeout = isFunction
-        ? AbortSignal.timeout(Math.ceil(Math.max(timeoutMs, MIN_ATTEMPT_MS)))
-        : undefined;
-      const token = await unlessAborted(this.#currentToken(request.url), timeout);
-      if (token) request.headers.authorization = `Bearer ${token}`;
-    } catch (error) {
-      if (typeof this.#token === "string") throw error;
-      const detail = isFunction ? `the token function failed: ${String(error)}` : (error as Error).message;
-      return { problem: { detail }, mayHaveSucceeded: false, retryAfterMs: 0, tokenError: error as Error };
+  ): Promise<AttemptOutcome> {
+    let token = this.#token;
+    if (typeof token === "function") {
+      const result = await callForToken(token, timeoutMs);
+      if (typeof result !== "string") return result;
+      if (signal?.aborted) return { problem: {}, mayHaveSucceeded: false };
+      token = result;
     }
-    return attempt(request, timeoutMs, signal);
+
+    const { outcome, cancel } = startAttempt({ node, token }, request);
+    const timer = setTimeout(cancel, timeoutMs);
+    signal?.addEventListener("abort", cancel);
+    try {
+      return await outcome;
+    } finally {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", cancel);
+    }
   }
 }
 
-/** The hub remembers no key for a test message, or for a transfer to whichever node. */
-function isIdempotent(target: string, body: unknown): boolean {
-  const [route = ""] = target.split("?");
-  if (route === "/cluster/transfer-leader") return typeof (body as { to?: unknown } | null)?.to === "number";
-  return !/^\/services\/[^/]+\/test$/.test(route);
-}
-
-/** Refuses a value whose text is the same for every call. */
-function keyText(key: unknown): string {
-  const text = String(key);
-  if (
-    typeof key === "boolean" ||
-    typeof key === "function" ||
-    (typeof key !== "string" && /^(NaN|Invalid Date|\[object .*)$/.test(text))
-  )
-    throw new TypeError("idempotencyKey must be a string");
-  return text;
+function contextOf(method: string, idempotencyKey: string): CallContext {
+  const { traceparent, tracestate, correlationId } = method === "POST" ? inherited() : {};
+  return {
+    idempotency_key: encodeURI(idempotencyKey),
+    traceparent: traceparent || undefined,
+    tracestate: tracestate || undefined,
+    correlation_id: correlationId || undefined,
+  };
 }
 
 function backoffMs(rounds: number): number {
   return Math.min(INITIAL_BACKOFF_MS * 2 ** (rounds - 1), MAX_BACKOFF_MS) * (0.5 + Math.random() / 2);
-}
-
-async function attempt(
-  { url, ...init }: HttpRequest,
-  timeoutMs: number,
-  signal?: AbortSignal,
-): Promise<Success | FailedAttempt> {
-  // Not `AbortSignal.any`: `fetch` would reject with the reason of `signal`, which may be any value.
-  const controller = new AbortController();
-  const abort = () => controller.abort(new Error("timeout"));
-  const timer = setTimeout(abort, Math.max(timeoutMs, MIN_ATTEMPT_MS));
-  signal?.addEventListener("abort", abort);
-  try {
-    const response = await untraced(() =>
-      fetch(url, { ...init, redirect: "manual", signal: controller.signal }),
-    );
-    const body = parseObject(await response.text());
-    if (response.status !== 204 && !(response.ok && body)) return refusal(response, body);
-    return { result: body, isRepeat: response.headers.get("idempotent-replayed") === "true" };
-  } catch (error) {
-    // Throws if the request itself is at fault, like a GET with a body: no retry would help.
-    const request = new Request(url, init);
-    const cause = ((error as Error).cause ?? error) as NodeJS.ErrnoException;
-    const problem = {
-      detail: `no response from ${new URL(request.url).origin}: ${cause.message || cause.code}`,
-      cure: UNTRUSTED.test(cause.code ?? "")
-        ? "If the nodes use your own certificate authority, name it in NODE_EXTRA_CA_CERTS."
-        : "Check that the hub runs, and that MESSAGE_HUB_URL names its nodes.",
-    };
-    return { problem, mayHaveSucceeded: !failedToConnect(cause), retryAfterMs: 0 };
-  } finally {
-    clearTimeout(timer);
-    signal?.removeEventListener("abort", abort);
-  }
-}
-
-function failedToConnect({ syscall, code = "" }: NodeJS.ErrnoException): boolean {
-  return (
-    syscall === "connect" ||
-    syscall === "getaddrinfo" ||
-    /ECONNREFUSED|CONNECT_TIMEOUT/.test(code) ||
-    UNTRUSTED.test(code)
-  );
-}
-
-function parseObject(text: string): object | undefined {
-  try {
-    const value: unknown = JSON.parse(text);
-    return typeof value === "object" && value !== null ? value : undefined;
-  } catch {
-    return undefined;
-  }
-}
-
-function refusal({ status, url, headers }: Response, body: Problem = {}): FailedAttempt {
-  const isFromHub = String(body.code).startsWith("HUB-");
-  const problem = isFromHub
-    ? body
-    : { status, detail: `${new URL(url).origin} responded with ${status}, but not like a Message Hub` };
-  const mayHaveSucceeded =
-    problem.outcome === "unknown" ||
-    problem.code === codes.keyInProgress ||
-    // A proxy does not know what the node did.
-    (status >= 500 && !(isFromHub && status === 503));
-  // An atomic batch gets 422 for a full backlog, too.
-  const isTransient = [408, 429, 503].includes(status) || (status === 422 && Boolean(problem.retry_after_ms));
-  if (!mayHaveSucceeded && !isTransient) return { problem, mayHaveSucceeded };
-  const retryAfterMs = problem.retry_after_ms ?? (Number(headers.get("retry-after")) * 1000 || 0);
-  return { problem, mayHaveSucceeded, retryAfterMs };
 }

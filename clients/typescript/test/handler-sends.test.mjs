@@ -8,7 +8,7 @@ import { after, test } from "node:test";
 import { Hub, HubError, NotAcceptedError, Receiver, Retry, UnknownOutcomeError } from "message-hub";
 import { deliver, HubServer } from "message-hub/testing";
 
-import { pullService, recordingLogger } from "./support.mjs";
+import { fakeNode, hang, proxyTo, pullService, recordingLogger } from "./support.mjs";
 
 const server = await HubServer.start();
 after(() => server.close());
@@ -43,16 +43,13 @@ test("a call that the handler tries again keeps its key", async () => {
 });
 
 test("a send after a repeat with the key of an error is another message", async (t) => {
-  const { send, sent } = await newService();
+  const { hub, send, sent } = await newService();
 
   async function sendTwo() {
     const controller = new AbortController();
-    const lost = t.mock.method(globalThis, "fetch", () => {
-      controller.abort();
-      throw new Error("no response");
-    });
-    const error = await send({ signal: controller.signal }).catch((error) => error);
-    lost.mock.restore();
+    const { url } = await fakeNode(t, () => hang(controller.abort()));
+    const unanswered = new Hub({ service: hub.service, url });
+    const error = await send({ signal: controller.signal }, unanswered).catch((error) => error);
 
     assert.ok(error instanceof UnknownOutcomeError);
     await send({ idempotencyKey: error.idempotencyKey });
@@ -107,15 +104,16 @@ test("code that outlasts a handler that has failed or timed out keeps its keys",
 });
 
 test("every digit of a large integer counts, and is sent", async (t) => {
-  const { hub } = await newService();
+  const { service } = (await newService()).hub;
+  const { url, requests } = await proxyTo(t, server.url);
+  const hub = new Hub({ service, url, token: server.token });
   const start = (digits) => () => {
     const action = { message_type: "t", content: JSON.rawJSON(digits) };
     return hub.startSaga([{ name: "a", target_service: hub.service, action }]);
   };
-  const requests = t.mock.method(globalThis, "fetch");
 
   await failAfter([start("9007199254740992"), start("9007199254740993")]);
-  const [first, second] = requests.mock.calls.map((call) => call.arguments[1]);
+  const [first, second] = requests;
   assert.match(second.body, /9007199254740993/);
   assert.notEqual(first.headers["idempotency-key"], second.headers["idempotency-key"]);
 });

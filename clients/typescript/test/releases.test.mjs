@@ -6,11 +6,11 @@ import { hostname } from "node:os";
 import { after, test } from "node:test";
 
 import Sqlite from "libsql";
-import { Receiver, Reject, Retry, SQLiteDatabase } from "message-hub";
+import { Hub, Receiver, Reject, Retry, SQLiteDatabase } from "message-hub";
 import { deliver, HubServer } from "message-hub/testing";
 import { z } from "zod";
 
-import { pullService, recordingLogger, until } from "./support.mjs";
+import { proxyTo, pullService, recordingLogger } from "./support.mjs";
 
 const server = await HubServer.start();
 after(() => server.close());
@@ -86,20 +86,20 @@ test("a failed attempt names the application's line, and nothing of the error's 
 
 test("a consumer announces its start until a poll has succeeded", async (t) => {
   const hub = await pullService(server, "fresh");
-  const announcements = [];
-  const realFetch = fetch;
-  t.mock.method(globalThis, "fetch", (url, options) => {
-    const request = new Request(url, options);
-    if (!request.url.endsWith("/fresh/receive")) return realFetch(request);
-
-    announcements.push(request.headers.get("hub-consumer-started"));
-    return announcements.length === 1 ? new Response(null, { status: 404 }) : realFetch(request);
-  });
+  const { url, requests } = await proxyTo(t, server.url, () =>
+    requests.length === 1 ? [404, ""] : undefined,
+  );
+  const client = new Hub({ service: "fresh", url, token: server.token, logger: recordingLogger() });
+  const stop = new AbortController();
 
   await hub.send("fresh", "gold.charge", 1);
-  server.consume("fresh", release(newDatabase(), z.int()));
-  await until(() => announcements.length >= 3);
-  assert.deepEqual(announcements.slice(0, 3), ["true", "true", null]);
+  await client.consume(
+    new Receiver().on("*", () => stop.abort()),
+    { signal: stop.signal },
+  );
+
+  const announcements = requests.map(({ headers }) => headers["hub-consumer-started"]);
+  assert.deepEqual(announcements.slice(0, 3), ["true", "true", undefined]);
 });
 
 test("the test hub throws for a missing handler only if the message is retried", async () => {

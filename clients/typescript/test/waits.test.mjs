@@ -11,7 +11,7 @@ import Sqlite from "libsql";
 import { Hub, outgoing, Receiver, SagaStepCompensated, SQLiteDatabase } from "message-hub";
 import { deliver, HubServer } from "message-hub/testing";
 
-import { deferred, pullService, recordingLogger, until } from "./support.mjs";
+import { deferred, proxyTo, pullService, recordingLogger, until } from "./support.mjs";
 
 const server = await HubServer.start();
 const consumers = [];
@@ -188,15 +188,15 @@ async function abortDuring(t, handler, wrap = (handler) => handler) {
     )
     .on("refund", () => refunded.resolve(void events.push("compensation")));
 
-  const fetches = t.mock.method(globalThis, "fetch");
-  const count = () => fetches.mock.calls.filter((call) => call.arguments[0].endsWith("/extend")).length;
+  const { url, requests } = await proxyTo(t, server.url);
+  const count = () => requests.filter((request) => request.url.endsWith("/extend")).length;
   async function extensions(more) {
     const goal = count() + more;
     await until(() => count() >= goal);
   }
 
   const stop = new AbortController();
-  const client = new Hub({ service, url: server.url, token: server.token, logger });
+  const client = new Hub({ service, url, token: server.token, logger });
   consumers.push(client.consume(worker, { leaseSeconds: 1, signal: stop.signal }));
   t.after(() => stop.abort());
 

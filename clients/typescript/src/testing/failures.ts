@@ -2,8 +2,8 @@
 
 import type { Hub } from "../hub.js";
 import { Reject, Retry, type Message } from "../message.js";
+import { path } from "../paths.js";
 import type { Schemas } from "../schema.js";
-import { path } from "../transport.js";
 import { unreadablePart } from "../unreadable.js";
 
 /** Only the first is thrown, and only once: its retries would fail a test that has expected it. */

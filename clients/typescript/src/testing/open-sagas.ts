@@ -2,9 +2,9 @@
 
 import { codes, hasCode } from "../errors.js";
 import type { Hub } from "../hub.js";
+import { path } from "../paths.js";
 import { listSagas, SAGA_ACTIVE } from "../sagas.js";
 import type { Schemas } from "../schema.js";
-import { path } from "../transport.js";
 
 export class OpenSagas {
   readonly #finished = new Set<string>();

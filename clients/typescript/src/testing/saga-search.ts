@@ -1,9 +1,9 @@
 /** Reads the saga that a test names. */
 
 import type { Hub } from "../hub.js";
+import { path } from "../paths.js";
 import { listSagas, requireSelector, type SagaSelector } from "../sagas.js";
 import type { Schemas } from "../schema.js";
-import { path } from "../transport.js";
 
 export interface SagaSearch extends SagaSelector {
   /** The service that has started the saga of `key`; default: any. */

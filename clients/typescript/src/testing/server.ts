@@ -9,11 +9,11 @@ import { isDeepStrictEqual, promisify } from "node:util";
 
 import { refuseUnknown } from "../config.js";
 import { Hub } from "../hub.js";
+import { path } from "../paths.js";
 import type { Receiver } from "../receiver.js";
 import type { SignalOptions } from "../sagas.js";
 import type { Schemas } from "../schema.js";
 import { sleep } from "../timers.js";
-import { path } from "../transport.js";
 import { Failures } from "./failures.js";
 import { OpenSagas } from "./open-sagas.js";
 import { Relay } from "./relay.js";

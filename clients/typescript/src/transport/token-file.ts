@@ -4,8 +4,8 @@ import { readFileSync } from "node:fs";
 import { homedir } from "node:os";
 import { resolve } from "node:path";
 
-import { clean, parseToken, type Logger } from "./config.js";
-import { NotAcceptedError } from "./errors.js";
+import { clean, parseToken, type Logger } from "../config.js";
+import { NotAcceptedError } from "../errors.js";
 
 export function tokenFromEnvironment(logger: Logger): string | TokenFile {
   const token = clean(process.env.MESSAGE_HUB_TOKEN ?? "");
@@ -27,7 +27,7 @@ export class TokenFile {
   }
 
   /** Returns the last token if the file is missing or empty, as it can be during a renewal. */
-  current(): string {
+  tokenFor(): string {
     try {
       this.#last = this.#read();
       this.#hasWarned = false;

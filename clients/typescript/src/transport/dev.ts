@@ -3,8 +3,8 @@
 import { closeSync, constants, existsSync, openSync, readFileSync } from "node:fs";
 import { isAbsolute, join } from "node:path";
 
-import { clean } from "./config.js";
-import { NotAcceptedError } from "./errors.js";
+import { clean } from "../config.js";
+import { NotAcceptedError } from "../errors.js";
 
 const SETTINGS = ["MESSAGE_HUB_URL", "MESSAGE_HUB_CONTEXT", "MESSAGE_HUB_TOKEN", "MESSAGE_HUB_TOKEN_FILE"];
 
