@@ -4,12 +4,13 @@ import socket
 import threading
 from contextlib import contextmanager
 
-import httpx
 import pytest
 from pydantic import TypeAdapter
 from werkzeug.serving import make_server
 
 from message_hub import Message, Receiver, Reject, SQLiteDatabase
+from message_hub._async_connections import AsyncConnections
+from message_hub._wire import Response
 from message_hub.testing import deliver
 from support import SECRET, ended, pull_service, unique_name, until
 
@@ -113,17 +114,17 @@ def test_a_failed_attempt_names_the_line_of_the_application_and_the_host(server)
 
 def test_a_consumer_announces_its_start_until_a_poll_has_succeeded(server, monkeypatch):
     worker = pull_service(server)
-    send = httpx.AsyncClient.send
+    send = AsyncConnections.exchange
     announcements = []
 
     async def record(client, request):
-        if request.url.path.endswith(f"/{worker.service}/receive"):
+        if request.path.endswith(f"/{worker.service}/receive"):
             announcements.append(request.headers.get("Hub-Consumer-Started"))
             if len(announcements) == 1:
-                return httpx.Response(503)
+                return Response(503)
         return await send(client, request)
 
-    monkeypatch.setattr(httpx.AsyncClient, "send", record)
+    monkeypatch.setattr(AsyncConnections, "exchange", record)
     worker.send(worker.service, "typed", 1)
     server.consume(worker.service, typed_receiver())
 

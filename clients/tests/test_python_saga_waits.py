@@ -6,7 +6,6 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
-import httpx
 import pytest
 
 from message_hub import (
@@ -17,6 +16,7 @@ from message_hub import (
     SQLiteDatabase,
     outgoing,
 )
+from message_hub._async_connections import AsyncConnections
 from message_hub.testing import AsyncHubServer
 from message_hub.types import SagaEnd
 from orms import SyncAlchemy
@@ -222,11 +222,11 @@ def test_an_aborted_saga_stops_its_handler_and_waits_until_it_has_ended(
     hub = pull_service(server)
     events = []
     extended, may_end = threading.Event(), threading.Event()
-    send = httpx.AsyncClient.send
+    send = AsyncConnections.exchange
 
     async def watch_extensions(client, request):
         response = await send(client, request)
-        if request.url.path.endswith("/extend") and response.is_success:
+        if request.path.endswith("/extend") and response.is_success:
             extended.set()
         return response
 
@@ -247,7 +247,7 @@ def test_an_aborted_saga_stops_its_handler_and_waits_until_it_has_ended(
     receiver.on("refund")(lambda message: events.append("refunded"))
     saga_id = hub.start_saga([step("pay", hub.service, compensation=message("refund"))])
 
-    monkeypatch.setattr(httpx.AsyncClient, "send", watch_extensions)
+    monkeypatch.setattr(AsyncConnections, "exchange", watch_extensions)
     stop = threading.Event()
     with ThreadPoolExecutor() as threads:
         threads.submit(hub.consume, receiver, lease_seconds=5, stop=stop)

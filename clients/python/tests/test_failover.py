@@ -2,13 +2,13 @@
 
 import pickle
 
-import httpx
 import pytest
 
 from message_hub import NotAcceptedError, RolledBackError, UnknownOutcomeError
 from message_hub._calls import Call
 from message_hub._config import Config
 from message_hub._failover import Failover
+from message_hub._wire import NoResponseError, NotSentError, Response
 
 
 def start(url="a,b"):
@@ -16,19 +16,23 @@ def start(url="a,b"):
 
 
 def problem(status, code="HUB-1000", **fields):
-    return httpx.Response(status, json={"status": status, "code": code, "detail": "why", **fields})
+    return Response(status, {"status": status, "code": code, "detail": "why", **fields})
 
 
 def test_each_node_gets_the_same_request_and_a_round_ends_with_the_longest_retry_after():
     failover = start()
     first = failover.request()
-    assert failover.on_response(httpx.Response(429, headers={"Retry-After": "7"})) == 0
+    assert failover.on_response(Response.parse(429, {"Retry-After": "7"}, b"")) == 0
     second = failover.request()
     assert failover.on_response(problem(503, retry_after_ms=1000)) == 7
-    assert [request.url.host for request in (first, second, failover.request())] == ["a", "b", "a"]
-    assert (first.content, first.headers["idempotency-key"]) == (
-        second.content,
-        second.headers["idempotency-key"],
+    assert [request.node for request in (first, second, failover.request())] == [
+        "http://a",
+        "http://b",
+        "http://a",
+    ]
+    assert (first.body, first.headers["Idempotency-Key"]) == (
+        second.body,
+        second.headers["Idempotency-Key"],
     )
 
 
@@ -37,8 +41,7 @@ def test_an_atomic_batch_for_a_full_backlog_is_retried():
 
 
 def test_a_token_whose_key_the_hub_has_not_fetched_yet_is_retried():
-    response = problem(503, "HUB-1106")
-    response.headers["Retry-After"] = "3"
+    response = problem(503, "HUB-1106")._replace(retry_after=3)
     assert start("a").on_response(response) == 3
 
 
@@ -50,13 +53,13 @@ def test_a_retry_after_beyond_the_timeout_fails_at_once():
 @pytest.mark.parametrize(
     ("first", "last", "expected"),
     [
-        (httpx.ConnectError("refused"), problem(401), NotAcceptedError),
+        (NotSentError("refused"), problem(401), NotAcceptedError),
         (problem(503), problem(401), NotAcceptedError),
-        (problem(429), httpx.Response(200, html="<p>sign in"), NotAcceptedError),
-        (httpx.ReadTimeout(""), problem(401), UnknownOutcomeError),
+        (problem(429), Response.parse(200, {}, b"<p>sign in"), NotAcceptedError),
+        (NoResponseError("timed out"), problem(401), UnknownOutcomeError),
         (problem(504), problem(401), UnknownOutcomeError),
         (problem(409, "HUB-1205"), problem(401), UnknownOutcomeError),
-        (httpx.Response(503, text="from a proxy"), problem(401), UnknownOutcomeError),
+        (Response.parse(503, {}, b"from a proxy"), problem(401), UnknownOutcomeError),
         (problem(504), problem(409, "HUB-1612"), RolledBackError),
     ],
 )

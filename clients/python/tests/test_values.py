@@ -3,7 +3,6 @@
 import pickle
 from datetime import timedelta
 
-import httpx
 import pytest
 
 from message_hub import Hub, MemoryInbox, Retry
@@ -38,8 +37,13 @@ def test_a_retry_takes_its_delay_in_every_form(retry):
     ],
 )
 def test_no_proxy_takes_networks_domains_and_ports(host, no_proxy, is_direct):
-    proxy = proxy_for(httpx.URL(f"http://{host}:8200"), {"http": "proxy:3128", "no": no_proxy})
+    proxy = proxy_for(f"http://{host}:8200", {"http": "proxy:3128", "no": no_proxy})
     assert proxy == (None if is_direct else "http://proxy:3128")
+
+
+def test_a_socks_proxy_is_refused_with_the_cure():
+    with pytest.raises(ValueError, match="socks5 proxy: add the node to NO_PROXY"):
+        proxy_for("http://hub:8200", {"all": "socks5://proxy:1080"})
 
 
 def test_a_client_bypasses_the_proxy_for_a_network(hub_server, monkeypatch):

@@ -9,7 +9,8 @@ from message_hub.testing import HubServer, deliver
 spans = None
 if sys.argv[1] == "traced":
     from opentelemetry import trace
-    from opentelemetry.instrumentation.httpx import HTTPXClientInstrumentor
+    from opentelemetry.instrumentation.aiohttp_client import AioHttpClientInstrumentor
+    from opentelemetry.instrumentation.urllib3 import URLLib3Instrumentor
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import SimpleSpanProcessor
     from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -17,7 +18,8 @@ if sys.argv[1] == "traced":
     spans, provider = InMemorySpanExporter(), TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(spans))
     trace.set_tracer_provider(provider)
-    HTTPXClientInstrumentor().instrument()
+    AioHttpClientInstrumentor().instrument()
+    URLLib3Instrumentor().instrument()
 
 database = SQLiteDatabase("service.db")
 receiver = Receiver(database=database)

@@ -2,14 +2,11 @@
 
 import os
 import re
-import ssl
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
-from pathlib import Path
+from urllib.parse import urlsplit
 from weakref import WeakSet
-
-import httpx
 
 from ._dev import DevDiscovery
 from ._errors import HubError
@@ -80,12 +77,6 @@ class Config:
         """Whether the hub has refused a token that its file may yet replace."""
         return isinstance(self.token, TokenFile) and isinstance(error, HubError) and error.status == 401
 
-    def ssl_context(self) -> ssl.SSLContext:
-        context = httpx.create_ssl_context()
-        if self.ca_file:
-            context.load_verify_locations(Path(self.ca_file).expanduser().resolve(strict=True))
-        return context
-
 
 _from_environment: WeakSet[Config] = WeakSet()
 
@@ -117,7 +108,8 @@ def _bearer(token: str) -> dict[str, str]:
 
 
 def _base_url(text: str) -> str:
-    url = httpx.URL(text if "://" in text else f"http://{text}").copy_with(userinfo=b"")
-    if url.scheme not in ("http", "https") or not url.host or url.query:
-        raise ValueError(f"the hub's URL must be http://host:port or https://host:port, not {url}")
-    return str(url).rstrip("/").removesuffix("/api/v1")
+    parts = urlsplit(text if "://" in text else f"http://{text}")
+    url = parts._replace(netloc=parts.netloc.rpartition("@")[2].lower(), fragment="")
+    if url.scheme not in ("http", "https") or not url.hostname or url.port == 0 or url.query:
+        raise ValueError(f"the hub's URL must be http://host:port or https://host:port, not {url.geturl()}")
+    return url.geturl().rstrip("/").removesuffix("/api/v1")

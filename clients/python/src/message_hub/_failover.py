@@ -5,12 +5,9 @@ import random
 import time
 from typing import Any
 
-import httpx
-
 from ._calls import Call, header_key
 from ._config import Config, TokenError
 from ._errors import (
-    KEY_IN_PROGRESS,
     ROLLED_BACK,
     HubError,
     NotAcceptedError,
@@ -19,17 +16,14 @@ from ._errors import (
     describe,
     is_partly_accepted,
 )
-from ._json import dump_bytes, loads
+from ._json import dump_bytes
 from ._tracing import inherited
+from ._wire import MIN_ATTEMPT_SECONDS, NoResponseError, NotSentError, Request, Response
 
 logger = logging.getLogger("message_hub")
 
-_CONNECT_TIMEOUT = 3
 _INITIAL_BACKOFF = 0.1
 _MAX_BACKOFF = 2
-# With less time, an attempt would only turn a certain failure into an unknown outcome.
-_MIN_ATTEMPT_TIME = 0.25
-_NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 _SENDING_PATHS = ("/messages", "/transactions", "/sagas")
 _UNREACHABLE = "Check that the hub runs, and that MESSAGE_HUB_URL names its nodes."
 _UNTRUSTED = "If the nodes use your own certificate authority, name it in MESSAGE_HUB_CA_FILE."
@@ -65,7 +59,7 @@ class Failover:
     def url(self) -> str:
         return self._urls[self.node]
 
-    def request(self) -> httpx.Request:
+    def request(self) -> Request:
         """The next attempt."""
         self._token_error = None
         key = header_key(self._call.key)
@@ -73,62 +67,38 @@ class Failover:
         headers |= {"Idempotency-Key": key, "User-Agent": "message-hub-python"}
         if self._body is not None:
             headers["Content-Type"] = "application/json"
-        seconds = max(min(self._attempt_timeout, self._deadline - time.monotonic()), _MIN_ATTEMPT_TIME)
-        timeout = httpx.Timeout(seconds, connect=min(seconds, _CONNECT_TIMEOUT))
-        url = f"{self.url}/api/v1{self._call.path}"
-        return httpx.Request(
-            self._call.method,
-            url,
-            headers=headers | self._inherited | self._call.headers,
-            content=self._body,
-            extensions={"timeout": timeout.as_dict()},
-        )
+        seconds = max(min(self._attempt_timeout, self._deadline - time.monotonic()), MIN_ATTEMPT_SECONDS)
+        headers |= self._inherited | self._call.headers
+        return Request(self._call.method, self.url, self._call.path, headers, self._body, seconds)
 
-    def on_response(self, response: httpx.Response) -> float | None:
+    def on_response(self, response: Response) -> float | None:
         """Like `on_error`, but returns `None` once `result` is set."""
-        status = response.status_code
-        try:
-            body = loads(response.content)
-        except ValueError:
-            body = None
-        if status == 204 or (response.is_success and isinstance(body, dict)):
-            self.result = body
-            self.is_repeat = response.headers.get("Idempotent-Replayed") == "true"
+        if response.is_success:
+            self.result, self.is_repeat = response.body, response.is_repeat
             return None
 
-        is_from_hub = isinstance(body, dict) and str(body.get("code")).startswith("HUB-")
-        detail = f"{self.url} responded with {status}, but not like a Message Hub"
-        self._problem = body if is_from_hub else {"status": status, "detail": detail}
-        is_unknown = (
-            self._problem.get("outcome") == "unknown"
-            or self._problem.get("code") == KEY_IN_PROGRESS
-            # A proxy does not know what the node did.
-            or (status >= 500 and not (is_from_hub and status == 503))
-        )
-        self._may_have_succeeded |= is_unknown or is_partly_accepted(self._problem)
-        # An atomic batch gets 422 for a full backlog, too.
-        is_backlog_full = status == 422 and "retry_after_ms" in self._problem
-        if not is_unknown and not is_backlog_full and status not in (408, 429, 503):
+        detail = f"{self.url} responded with {response.status}, but not like a Message Hub"
+        self._problem = dict(response.problem) or {"status": response.status, "detail": detail}
+        self._may_have_succeeded |= response.is_unknown or is_partly_accepted(self._problem)
+        if not response.is_retriable:
             raise self._error()
-        header = response.headers.get("Retry-After", "")
-        milliseconds = self._problem.get("retry_after_ms", int(header) * 1000 if header.isdecimal() else 0)
+        milliseconds = self._problem.get("retry_after_ms", response.retry_after * 1000)
         self._retry_after = max(self._retry_after, milliseconds / 1000)
         return self._next_delay()
 
-    def on_error(self, error: httpx.RequestError | TokenError) -> float:
+    def on_error(self, error: NoResponseError | TokenError) -> float:
         """Returns the delay before the next attempt. Raises if the call has failed."""
         if isinstance(error, TokenError):
             self._token_error = error.__cause__
             self._problem = {"detail": str(error)}
             return self._next_delay()
 
-        self._may_have_succeeded |= not isinstance(error, _NOT_SENT)
+        self._may_have_succeeded |= not isinstance(error, NotSentError)
         # What another node has said tells more.
         if "code" not in self._problem:
-            cause = str(error) or type(error).__name__
             self._problem = {
-                "detail": f"no response from {self.url}: {cause}",
-                "cure": _UNTRUSTED if "CERTIFICATE_VERIFY_FAILED" in cause else _UNREACHABLE,
+                "detail": f"no response from {self.url}: {error}",
+                "cure": _UNTRUSTED if "CERTIFICATE_VERIFY_FAILED" in str(error) else _UNREACHABLE,
             }
         return self._next_delay()
 
@@ -145,7 +115,7 @@ class Failover:
             self._backoff = min(self._backoff * 2, _MAX_BACKOFF)
             self._retry_after = 0
         left = self._deadline - time.monotonic()
-        if delay + _MIN_ATTEMPT_TIME >= left:
+        if delay + MIN_ATTEMPT_SECONDS >= left:
             raise self._error()
         if self._failures == 3 * nodes:
             logger.warning("%s; retrying for up to %.0f s", self._problem["detail"], left)

@@ -102,7 +102,7 @@ def consumer_span(message: Message) -> Iterator[_Recorder]:
 
 
 def untraced() -> AbstractContextManager[object]:
-    """Keeps an instrumented httpx from making a span for each poll."""
+    """Keeps an instrumented HTTP library from making a span, as for each poll."""
     utils = sys.modules.get("opentelemetry.instrumentation.utils")
     return getattr(utils, "suppress_instrumentation", nullcontext)()
 
