@@ -3,10 +3,10 @@
 import { setMaxListeners } from "node:events";
 
 import { AbortedError, Attempt } from "./attempt.js";
-import { pollCheckBacks } from "./check-backs.js";
+import { pollCheckBacks } from "./consumer/check-backs.js";
 import { inRange, refuseUnknown } from "./config.js";
 import { isRefusal } from "./errors.js";
-import { Leases, type Lease } from "./leases.js";
+import { Leases, type Lease } from "./consumer/leases.js";
 import type { Envelope } from "./message.js";
 import { path } from "./paths.js";
 import type { Receiver } from "./receiver.js";

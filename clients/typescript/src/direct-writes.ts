@@ -17,9 +17,11 @@ const WRITES = new Map([
 
 /** For a POST whose caller has passed no idempotency key. */
 export function warnIfInTransaction(target: string, body: unknown, logger: Logger): void {
+  if (!Scope.isAnyOpenAroundCaller()) return;
+
   const [route = "", query] = target.split("?");
   const write = WRITES.get(route);
-  if (!write || !Scope.isAnyOpenAroundCaller()) return;
+  if (!write) return;
 
   const parameters = new URLSearchParams(query);
   const deliversNothing = parameters.get("hold") === "true" || parameters.get("dry_run") === "true";

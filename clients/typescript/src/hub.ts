@@ -313,8 +313,9 @@ export class Hub {
     return runSend<T>(this.#transport, target, { body, idempotencyKey, signal });
   }
 
-  #send(call: SendCall): Promise<string> {
-    return traceSend([call.body], async () => {
+  #send({ body, idempotencyKey, signal }: SendCall): Promise<string> {
+    const call = { body, idempotencyKey, signal, merges: true };
+    return traceSend([body], async () => {
       const { id } = await runSend<Schemas["AcceptedView"]>(this.#transport, "/messages", call);
       recordMessageId(id);
       return id;

@@ -2,11 +2,17 @@
 
 import { types } from "node:util";
 
+/** Ends the search in a value that contains itself. */
+const MAX_PLAIN_DEPTH = 32;
+
 /** A value stands for work that has not run, or not to its end. */
 export class NotAwaitedError extends TypeError {}
 
 /** Like `JSON.stringify`, but refuses what that would turn into `{}` or `null`. */
 export function stringify(body: unknown): string {
+  // A replacer makes it several times slower.
+  if (isPlainThroughout(body, MAX_PLAIN_DEPTH)) return JSON.stringify(body);
+
   return JSON.stringify(body, function (this: Record<string, unknown>, key, value: unknown) {
     // `value` is already the result of `toJSON`.
     const original = this[key];
@@ -53,6 +59,14 @@ function isPlain(value: unknown): boolean {
   if (typeof value !== "object") return Number.isFinite(value);
   if (isThenable(value) || Symbol.toStringTag in value) return false;
   return Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype;
+}
+
+function isPlainThroughout(value: unknown, depth: number): boolean {
+  if (typeof value !== "object" || value === null) return value === undefined || isPlain(value);
+  if (depth === 0 || !isPlain(value) || "toJSON" in value) return false;
+
+  const members: unknown[] = Array.isArray(value) ? value : Object.values(value);
+  return members.every((member) => isPlainThroughout(member, depth - 1));
 }
 
 /** Whether its data is not in its properties, like that of a `Map`, a `RegExp` or a `Blob`. */

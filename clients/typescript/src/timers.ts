@@ -36,3 +36,6 @@ export async function unlessAborted<T>(work: Promise<T>, signal?: AbortSignal): 
     signal?.removeEventListener("abort", onAbort);
   }
 }
+
+/** Runs a function after this turn of the event loop, even if a test installs fake timers later on. */
+export const afterThisTurn: (callback: () => void) => unknown = setImmediate;

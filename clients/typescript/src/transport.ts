@@ -18,6 +18,7 @@ import { isIdempotent } from "./paths.js";
 import { inherited } from "./propagation.js";
 import { DAY_MS, sleep } from "./timers.js";
 import { DevDiscovery } from "./transport/dev.js";
+import { Merger } from "./transport/merger.js";
 import { startAttempt, type ApiRequest, type CallContext } from "./transport/requests.js";
 import type { AttemptOutcome, Success } from "./transport/responses.js";
 import { TokenFile, tokenFromEnvironment } from "./transport/token-file.js";
@@ -37,11 +38,14 @@ export interface Call {
   /** For all attempts; by default, the client's timeout and `waitMs`. */
   timeoutMs?: number;
   signal?: AbortSignal;
+  /** Whether it is a plain `POST /messages`, which may share a request with others. */
+  merges?: boolean;
 }
 
 export class Transport {
   readonly logger: Logger;
   readonly timeoutMs: number;
+  readonly #merger = new Merger();
   #urls: string[];
   #token: TokenSource | TokenFunction;
   /** The index of the node that is asked first. */
@@ -88,7 +92,7 @@ export class Transport {
 
     for (let attempts = 1; !signal?.aborted; attempts++) {
       const limitMs = Math.max(Math.min(attemptMs, deadline - performance.now()), MIN_ATTEMPT_MS);
-      const outcome = await this.#attempt(urls[node]!, request, limitMs, signal);
+      const outcome = await this.#attempt(urls[node]!, request, limitMs, call);
       if ("result" in outcome) return outcome as Success<T>;
 
       tokenError = outcome.tokenError;
@@ -154,7 +158,7 @@ export class Transport {
     node: string,
     request: ApiRequest,
     timeoutMs: number,
-    signal?: AbortSignal,
+    { signal, merges }: Call,
   ): Promise<AttemptOutcome> {
     let token = this.#token;
     if (typeof token === "function") {
@@ -164,7 +168,10 @@ export class Transport {
       token = result;
     }
 
-    const { outcome, cancel } = startAttempt({ node, token }, request);
+    const route = { node, token };
+    const { outcome, cancel } = merges
+      ? this.#merger.startAttempt(route, request)
+      : startAttempt(route, request);
     const timer = setTimeout(cancel, timeoutMs);
     signal?.addEventListener("abort", cancel);
     try {

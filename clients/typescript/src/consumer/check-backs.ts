@@ -1,11 +1,11 @@
 /** Answers the check-backs of a consumer's outbox. The hub cannot call a consumer, so it fetches them. */
 
-import { CHECK_BACK } from "./batches.js";
-import type { Database } from "./database.js";
-import { path } from "./paths.js";
-import type { Schemas } from "./schema.js";
-import { sleep } from "./timers.js";
-import type { Transport } from "./transport.js";
+import { CHECK_BACK } from "../batches.js";
+import type { Database } from "../database.js";
+import { path } from "../paths.js";
+import type { Schemas } from "../schema.js";
+import { sleep } from "../timers.js";
+import type { Transport } from "../transport.js";
 
 export async function pollCheckBacks(
   transport: Transport,

@@ -1,13 +1,13 @@
 /** The calls with which a consumer extends and ends its leases. */
 
-import type { Attempt } from "./attempt.js";
-import { codes, hasCode, isRefusal } from "./errors.js";
-import { DROPPED_REPLY, NO_REPLY, type Failure } from "./outcome.js";
-import { path } from "./paths.js";
-import type { Schemas } from "./schema.js";
-import { sleep } from "./timers.js";
-import type { Transport } from "./transport.js";
-import { unreadableHeaders } from "./unreadable.js";
+import type { Attempt } from "../attempt.js";
+import { codes, hasCode, isRefusal } from "../errors.js";
+import { DROPPED_REPLY, NO_REPLY, type Failure } from "../outcome.js";
+import { path } from "../paths.js";
+import type { Schemas } from "../schema.js";
+import { sleep } from "../timers.js";
+import type { Transport } from "../transport.js";
+import { unreadableHeaders } from "../unreadable.js";
 
 /** After an outage, the hub waits only ten seconds for an extension. */
 const RETRY_MS = 1000;
