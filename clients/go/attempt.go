@@ -18,23 +18,37 @@ import (
 
 var errNoResponse = errors.New("no response")
 
-// attempt makes one request to one node.
+// An endpoint is a node, and the token for it.
+type endpoint struct {
+	node, token string
+}
+
+// attempt tries a call once at one node.
 func (c *Client) attempt(ctx context.Context, node string, call call, timeout time.Duration) (*success, *callFailure) {
 	token, err := c.tokens.token(ctx, node)
 	if err != nil {
 		return nil, &callFailure{cause: err}
 	}
 
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	// A wrapped transport may take a trace or credentials from the context of each call.
+	if call.isMergeable() && !c.isWrapped {
+		return c.merger.attempt(ctx, endpoint{node, token}, call)
+	}
+	return c.roundTrip(ctx, endpoint{node, token}, call)
+}
+
+// roundTrip makes one request.
+func (c *Client) roundTrip(ctx context.Context, to endpoint, call call) (*success, *callFailure) {
 	// The connection counts, and not the write: net/http can still be writing when a cancelled request returns.
 	var dialed, connected atomic.Bool
 	trace := &httptrace.ClientTrace{
 		GetConn: func(string) { dialed.Store(true) },
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	}
-	ctx, cancel := context.WithTimeout(httptrace.WithClientTrace(ctx, trace), timeout)
-	defer cancel()
-
-	request, err := newRequest(ctx, node, call, token)
+	request, err := newRequest(httptrace.WithClientTrace(ctx, trace), to, call)
 	if err != nil {
 		return nil, &callFailure{cause: err, final: true}
 	}
@@ -44,24 +58,24 @@ func (c *Client) attempt(ctx context.Context, node string, call call, timeout ti
 	if err != nil {
 		// A transport that does not report its connections may have sent the request.
 		isOpaque := c.isWrapped && !dialed.Load()
-		return nil, &callFailure{cause: noResponse(node, err), unknown: connected.Load() || isOpaque}
+		return nil, &callFailure{cause: noResponse(to.node, err), unknown: connected.Load() || isOpaque}
 	}
 	defer response.Body.Close()
 
 	body, err := readBody(response.Body, response.ContentLength)
 	if err != nil {
-		return nil, &callFailure{cause: noResponse(node, err), unknown: true}
+		return nil, &callFailure{cause: noResponse(to.node, err), unknown: true}
 	}
 
 	isObject := json.Valid(body) && bytes.TrimSpace(body)[0] == '{'
 	if response.StatusCode == http.StatusNoContent || (response.StatusCode/100 == 2 && isObject) {
 		return &success{body, response.Header.Get("Idempotent-Replayed") == "true"}, nil
 	}
-	return nil, readFailure(node, response, body)
+	return nil, readFailure(to.node, response.StatusCode, response.Header, body)
 }
 
-func newRequest(ctx context.Context, node string, call call, token string) (*http.Request, error) {
-	request, err := http.NewRequestWithContext(ctx, call.method, node+apiPrefix+call.path, bytes.NewReader(call.body))
+func newRequest(ctx context.Context, to endpoint, call call) (*http.Request, error) {
+	request, err := http.NewRequestWithContext(ctx, call.method, to.node+apiPrefix+call.path, bytes.NewReader(call.body))
 	if err != nil {
 		return nil, err
 	}
@@ -69,8 +83,8 @@ func newRequest(ctx context.Context, node string, call call, token string) (*htt
 	header := request.Header
 	maps.Copy(header, call.header)
 	header.Set("User-Agent", "message-hub-go")
-	if token != "" {
-		header.Set("Authorization", "Bearer "+token)
+	if to.token != "" {
+		header.Set("Authorization", "Bearer "+to.token)
 	}
 	if call.body != nil {
 		header.Set("Content-Type", "application/json")
@@ -80,7 +94,7 @@ func newRequest(ctx context.Context, node string, call call, token string) (*htt
 	}
 
 	// With this header, net/http repeats a request by itself if a reused connection breaks.
-	if call.isIdempotent() {
+	if call.key != "" && call.isIdempotent() {
 		header.Set("Idempotency-Key", escapeKey(call.key))
 	}
 	return request, nil
@@ -98,6 +112,10 @@ func noResponse(node string, cause error) error {
 	return fmt.Errorf("%w from %s: %w (%s)", errNoResponse, node, cause, cure)
 }
 
+func notFromHub(node string, status int) error {
+	return fmt.Errorf("%s responded with %d, but not like a Message Hub", node, status)
+}
+
 // A batchResult is a problem, or an accepted message, whose status is a word.
 type batchResult struct {
 	Problem
@@ -110,10 +128,9 @@ func (r batchResult) problem() Problem {
 	return r.Problem
 }
 
-func readFailure(node string, response *http.Response, body []byte) *callFailure {
-	status := response.StatusCode
+func readFailure(node string, status int, header http.Header, body []byte) *callFailure {
 	var failed callFailure
-	if wait, err := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 32); err == nil {
+	if wait, err := strconv.ParseUint(header.Get("Retry-After"), 10, 32); err == nil {
 		failed.retryAfter = time.Duration(wait) * time.Second
 	}
 
@@ -124,7 +141,7 @@ func readFailure(node string, response *http.Response, body []byte) *callFailure
 		Results      []batchResult `json:"results"`
 	}
 	if json.Unmarshal(body, &problem) != nil || !strings.HasPrefix(problem.Code, "HUB-") {
-		failed.cause = fmt.Errorf("%s responded with %d, but not like a Message Hub", node, status)
+		failed.cause = notFromHub(node, status)
 		// A proxy does not know what the node did, and a success may have lost the end of its body.
 		failed.unknown = status >= 500 || status/100 == 2
 		failed.final = !failed.unknown && !isTransient(status)

@@ -47,6 +47,7 @@ type call struct {
 	header http.Header
 
 	hasOwnKey bool // the caller has passed the key
+	isSend    bool // it is a Send or a Publish
 
 	wait    time.Duration // for how long a node may wait before it responds
 	timeout time.Duration // for all attempts; by default, the client's timeout and wait
@@ -99,6 +100,11 @@ func (c call) isIdempotent() bool {
 		return decodeJSON(c.body, &transfer) == nil && transfer.To != nil
 	}
 	return !testRoute.MatchString(route)
+}
+
+// isMergeable reports whether the call may share a request with others.
+func (c call) isMergeable() bool {
+	return c.isSend && len(c.body) <= maxMergeableBytes
 }
 
 // maySend reports whether the call can create messages that inherit from a handler's message.

@@ -38,7 +38,7 @@ type Config struct {
 	// With neither an address nor a token, the client calls the `message-hub dev` that this user runs.
 	URL string
 
-	// Token is called for each request, also concurrently. The default is MESSAGE_HUB_TOKEN, or else the
+	// Token is called for each attempt of a call, also concurrently. The default is MESSAGE_HUB_TOKEN, or else the
 	// file that MESSAGE_HUB_TOKEN_FILE names.
 	Token func(context.Context) (string, error)
 
@@ -50,6 +50,8 @@ type Config struct {
 
 	// WrapTransport returns the transport for all requests, such as one that traces them. It gets the
 	// client's own, which has the settings above, and can also return another in its place.
+	//
+	// With it, concurrent sends do not share requests, so that the transport has the context of each.
 	WrapTransport func(http.RoundTripper) http.RoundTripper
 }
 
@@ -60,7 +62,8 @@ type Client struct {
 	timeout   time.Duration
 	tokens    tokenSource
 	transport http.RoundTripper
-	isWrapped bool         // the transport is the application's
+	isWrapped bool // the transport is the application's
+	merger    *merger
 	preferred atomic.Int64 // the index of the node that is asked first
 }
 
@@ -109,14 +112,16 @@ func NewClient(config Config) (*Client, error) {
 		}
 	}
 
-	return &Client{
+	client := &Client{
 		service:   config.Service,
 		nodes:     nodes,
 		timeout:   cmp.Or(config.Timeout, defaultTimeout),
 		tokens:    tokens,
 		transport: transport,
 		isWrapped: config.WrapTransport != nil,
-	}, nil
+	}
+	client.merger = newMerger(client.roundTrip)
+	return client, nil
 }
 
 func parseNodes(list string) ([]string, error) {

@@ -32,13 +32,20 @@ func inheritedFrom(ctx context.Context) inherited {
 
 func (i inherited) addTo(header http.Header) {
 	for name, value := range map[string]string{
-		"Traceparent":        i.traceparent,
-		"Tracestate":         i.tracestate,
+		"Traceparent":        dropIfBroken(i.traceparent),
+		"Tracestate":         dropIfBroken(i.tracestate),
 		"Hub-Correlation-Id": url.PathEscape(i.correlationID),
 	} {
-		// A broken trace must not fail the send.
-		if value != "" && isPrintableASCII(value) {
+		if value != "" {
 			header.Set(name, value)
 		}
 	}
+}
+
+// dropIfBroken keeps a broken trace from failing the send.
+func dropIfBroken(trace string) string {
+	if !isPrintableASCII(trace) {
+		return ""
+	}
+	return trace
 }

@@ -9,6 +9,8 @@ import (
 
 // Send returns the id of a message to a service, once the hub has stored it. The content is encoded as JSON.
 //
+// Concurrent sends share requests to the hub, but each has its own result.
+//
 // An error matches [ErrNotAccepted], or is an [*UnknownOutcomeError].
 func (c *Client) Send(ctx context.Context, target, messageType string, content any, options ...Option) (string, error) {
 	return c.send(ctx, newMessage(ctx, "target_service", target, messageType, content, options))
@@ -25,6 +27,7 @@ func (c *Client) send(ctx context.Context, message fields) (string, error) {
 		return "", notAccepted(err)
 	}
 
+	call.isSend = true
 	ids, err := c.submit(ctx, call, 1)
 	if err != nil {
 		return "", err

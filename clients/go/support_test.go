@@ -1,6 +1,7 @@
 package messagehub
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -31,6 +32,7 @@ type fakeNode struct {
 }
 
 type seenRequest struct {
+	path   string
 	header http.Header
 	body   string
 	at     time.Time
@@ -47,8 +49,10 @@ func newNode(t *testing.T, responses ...http.HandlerFunc) *fakeNode {
 
 		node.mu.Lock()
 		respond := responses[min(len(node.seen), len(responses)-1)]
-		node.seen = append(node.seen, seenRequest{r.Header, string(body), time.Now()})
+		node.seen = append(node.seen, seenRequest{r.URL.RequestURI(), r.Header, string(body), time.Now()})
 		node.mu.Unlock()
+
+		r.Body = io.NopCloser(bytes.NewReader(body))
 		respond(w, r)
 	}))
 
@@ -103,6 +107,15 @@ func await[T any](t *testing.T, channel <-chan T) (value T) {
 		t.Fatal("timed out")
 	}
 	return value
+}
+
+func until(t *testing.T, isReached func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(patience); !isReached(); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("timed out")
+		}
+	}
 }
 
 func wantEqual[T comparable](t *testing.T, what string, got, want T) {
