@@ -17,6 +17,7 @@ from ._errors import (
     is_partly_accepted,
 )
 from ._json import dump_bytes
+from ._merging import QueueFullError
 from ._tracing import inherited
 from ._wire import MIN_ATTEMPT_SECONDS, NoResponseError, NotSentError, Request, Response
 
@@ -26,6 +27,7 @@ _INITIAL_BACKOFF = 0.1
 _MAX_BACKOFF = 2
 _SENDING_PATHS = ("/messages", "/transactions", "/sagas")
 _UNREACHABLE = "Check that the hub runs, and that MESSAGE_HUB_URL names its nodes."
+_TOO_MANY = "Limit how many sends your program has open at a time."
 _UNTRUSTED = "If the nodes use your own certificate authority, name it in MESSAGE_HUB_CA_FILE."
 
 
@@ -92,6 +94,10 @@ class Failover:
             self._token_error = error.__cause__
             self._problem = {"detail": str(error)}
             return self._next_delay()
+
+        if isinstance(error, QueueFullError):
+            self._problem = {"detail": str(error), "cure": _TOO_MANY}
+            raise self._error()
 
         self._may_have_succeeded |= not isinstance(error, NotSentError)
         # What another node has said tells more.

@@ -51,9 +51,8 @@ def dumps(value: object) -> str:
 
 def dump_bytes(value: object) -> bytes:
     """Compact JSON in UTF-8. Refuses NaN, which JSON does not have."""
-    text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_encode)
     # Half of a surrogate pair has no UTF-8 form, but a JSON escape.
-    return text.encode(errors="backslashreplace")
+    return _encoder.encode(value).encode(errors="backslashreplace")
 
 
 def _encode(value: object) -> object:
@@ -72,6 +71,9 @@ def _encode(value: object) -> object:
 
     refuse_unfinished(value)
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
+
+
+_encoder = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_encode)
 
 
 def _encode_model(model: object, serializer: Any) -> object:

@@ -11,6 +11,8 @@ from ._message import Message
 
 T = TypeVar("T")
 
+CORRELATION_HEADER = "Hub-Correlation-Id"
+
 # No real tenant has a control character.
 NO_TENANT = "\0no tenant"
 """As the `tenant` of a handler's send: it has none, instead of that of the handled message."""
@@ -27,7 +29,7 @@ class Inherited(NamedTuple):
         headers = {
             "traceparent": self.traceparent,
             "tracestate": self.tracestate,
-            "Hub-Correlation-Id": quote(self.correlation_id or "", safe="", errors="replace"),
+            CORRELATION_HEADER: quote(self.correlation_id or "", safe="", errors="replace"),
         }
         return {name: value for name, value in headers.items() if value and value.isascii()}
 
