@@ -3,7 +3,6 @@ package messagehub
 import (
 	"context"
 	"net/http"
-	"path"
 	"testing"
 	"time"
 )
@@ -16,14 +15,23 @@ func consume(ctx context.Context, client *Client, receiver *Receiver) <-chan err
 	return ended
 }
 
+func leased(id string) string {
+	return `{"id": "` + id + `", "message_type": "t", "content": null, "attempt": 3}`
+}
+
 var (
-	oneMessage = respond(200, `{"messages": [{"id": "m1", "message_type": "t", "content": null, "attempt": 3}]}`)
-	oneAcked   = respond(200, `{"results": [{}]}`)
+	oneMessage = respond(200, `{"messages": [`+leased("m1")+`]}`)
+	oneStored  = respond(200, `{"results": [{}]}`)
 )
+
+// lastCall is the body of a call that asks for no messages.
+func lastCall(result string) string {
+	return `{"max":0,"ahead":0,"lease_seconds":300,"results":[` + result + `]}`
+}
 
 func TestAHandlerAndItsAckOutliveTheContextOfTheConsumer(t *testing.T) {
 	ctx, shutDown := context.WithCancel(t.Context())
-	node := newNode(t, oneMessage, respond(503, "restarting"), oneAcked)
+	node := newNode(t, oneMessage, respond(503, "restarting"), oneStored)
 	receiver := newReceiver(t, func(ctx context.Context, _ Message[any]) error {
 		shutDown()
 		return ctx.Err()
@@ -32,39 +40,35 @@ func TestAHandlerAndItsAckOutliveTheContextOfTheConsumer(t *testing.T) {
 	wantError(t, await(t, consume(ctx, newClient(t, Config{}, node), receiver)), nil)
 
 	wantEqual(t, "requests", len(node.requests()), 3)
-	wantEqual(t, "ack", node.requests()[2].body, `{"attempts":[3],"ids":["m1"]}`)
+	wantEqual(t, "ack", node.requests()[2].body, lastCall(`{"id":"m1","attempt":3,"action":"ack"}`))
 }
 
 func TestAMessageOfTheLastPollIsReleased(t *testing.T) {
 	ctx, shutDown := context.WithCancel(t.Context())
-	actions := make(chan string, 1)
 	node := newNode(t, func(w http.ResponseWriter, r *http.Request) {
 		shutDown()
 		oneMessage(w, r)
-	}, func(w http.ResponseWriter, r *http.Request) {
-		actions <- path.Base(r.URL.Path)
-		w.WriteHeader(204)
-	})
+	}, oneStored)
 
 	wantError(t, await(t, consume(ctx, newClient(t, Config{}, node), newReceiver(t, succeed))), nil)
 
-	wantEqual(t, "action", await(t, actions), "release")
+	wantEqual(t, "release", node.requests()[1].body, lastCall(`{"id":"m1","attempt":3,"action":"release"}`))
 }
 
 func TestAShutdownNacksAndLeavesAHandlerThatIgnoresItsContext(t *testing.T) {
 	t.Parallel()
 	ctx, shutDown := context.WithCancel(t.Context())
-	node := newNode(t, oneMessage, respond(204, ""))
+	node := newNode(t, oneMessage, oneStored)
 	receiver := newReceiver(t, func(context.Context, Message[any]) error {
 		shutDown()
 		<-t.Context().Done()
 		return nil
 	})
 
-	config := ConsumerConfig{Concurrency: 1, ShutdownTimeout: time.Millisecond}
+	config := ConsumerConfig{Concurrency: 1, Lease: maxLease, ShutdownTimeout: time.Millisecond}
 	wantError(t, newClient(t, Config{}, node).Consume(ctx, receiver, config), nil)
 
-	want := `{"attempt":3,"delay_seconds":0,"reason":"cut off by a shutdown","reject":false,"snooze":false}`
+	want := lastCall(`{"id":"m1","attempt":3,"action":"nack","delay_seconds":0,"reason":"cut off by a shutdown"}`)
 	wantEqual(t, "nack", node.requests()[1].body, want)
 }
 
@@ -92,9 +96,9 @@ func TestALaterRefusalEndsAConsumerIfItLastsAndNoFileCanCureIt(t *testing.T) {
 		"missing scope": {&tokenFile{}, 403, time.Hour, true},
 	} {
 		client := &Client{tokens: test.tokens, timeout: patience}
-		poller := poller{client: client, hasReceived: true, refusedSince: time.Now().Add(-test.since)}
+		refusals := refusals{client: client, hasReceived: true, refusedSince: time.Now().Add(-test.since)}
 
-		wantEqual(t, name, poller.isLastingRefusal(&Problem{Code: "HUB-1000", Status: test.status}), test.ends)
+		wantEqual(t, name, refusals.isLasting(&Problem{Code: "HUB-1000", Status: test.status}), test.ends)
 	}
 }
 
@@ -104,7 +108,7 @@ func TestAnAckWaitsForTheRenewalOfTheTokenFile(t *testing.T) {
 	ctx, shutDown := context.WithCancel(t.Context())
 	node := newNode(t, oneMessage, func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") == "Bearer new" {
-			oneAcked(w, r)
+			oneStored(w, r)
 			return
 		}
 		shutDown()
@@ -120,18 +124,79 @@ func TestAnAckWaitsForTheRenewalOfTheTokenFile(t *testing.T) {
 	wantEqual(t, "token of the last ack", seen[len(seen)-1].header.Get("Authorization"), "Bearer new")
 }
 
-func TestAcksThatWaitGoInOneBatchAndEachGetsItsResult(t *testing.T) {
-	node := newNode(t, respond(200, `{"results": [{}, {"code": "HUB-1203", "detail": "it is cancelled"}]}`))
-	reporter := newReporter(newClient(t, Config{}, node))
-	first, second := make(chan error, 1), make(chan error, 1)
-	reporter.acks <- pendingAck{&lease{messageID: "m1"}, first}
-	reporter.acks <- pendingAck{&lease{messageID: "m2"}, second}
+func TestAnAckBringsTheNextMessagesAndAShutdownReleasesThoseThatWait(t *testing.T) {
+	ctx, shutDown := context.WithCancel(t.Context())
+	twoMessages := respond(200, `{"messages": [`+leased("last")+","+leased("ahead")+`], "results": [{}]}`)
+	node := newNode(t, oneMessage, twoMessages, oneStored)
+	receiver := newReceiver(t, func(ctx context.Context, message Message[any]) error {
+		switch message.ID {
+		case "last":
+			shutDown()
+			// The release must not wait for this handler.
+			for len(node.requests()) < 3 && sleep(ctx, time.Millisecond) {
+			}
+		case "ahead":
+			t.Error("the message has started")
+		}
+		return nil
+	})
 
-	go reporter.sendBatches(t.Context())
+	wantError(t, await(t, consume(ctx, newClient(t, Config{}, node), receiver)), nil)
 
-	wantError(t, await(t, first), nil)
-	wantText(t, await(t, second), "it is cancelled")
-	wantText(t, node.requests()[0].body, `"ids":["m1","m2"]`)
+	seen := node.requests()
+	wantEqual(t, "requests", len(seen), 4)
+	wantText(t, seen[1].body, `{"max":1,`)
+	wantEqual(t, "release", seen[2].body, lastCall(`{"id":"ahead","attempt":3,"action":"release"}`))
+	wantEqual(t, "last call", seen[3].body, lastCall(`{"id":"last","attempt":3,"action":"ack"}`))
+}
+
+func TestAMessageBehindASlowHandlerIsReleasedAndNeverStarts(t *testing.T) {
+	t.Parallel()
+	ctx, shutDown := context.WithCancel(t.Context())
+	twoMessages := respond(200, `{"messages": [`+leased("slow")+","+leased("ahead")+","+leased("ahead")+`]}`)
+	node := newNode(t, twoMessages, func(w http.ResponseWriter, r *http.Request) {
+		shutDown()
+		oneStored(w, r)
+	})
+	receiver := newReceiver(t, func(_ context.Context, message Message[any]) error {
+		if message.ID != "slow" {
+			t.Error("the message has started")
+		}
+		<-ctx.Done()
+		return nil
+	})
+
+	wantError(t, await(t, consume(ctx, newClient(t, Config{}, node), receiver)), nil)
+
+	wantEqual(t, "release", node.requests()[1].body, lastCall(`{"id":"ahead","attempt":3,"action":"release"}`))
+}
+
+func TestResultsAreRepeatedUnlessTheHubItselfRefusesThem(t *testing.T) {
+	for name, test := range map[string]struct {
+		response http.HandlerFunc
+		requests int
+	}{
+		"hub":             {unauthorized, 2},
+		"proxy":           {respond(404, "<html>"), 3},
+		"missing results": {respond(200, "{}"), 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx, shutDown := context.WithCancel(t.Context())
+			node := newNode(t, oneMessage, test.response, oneStored)
+			receiver := newReceiver(t, func(context.Context, Message[any]) error {
+				shutDown()
+				return Reject("no")
+			})
+
+			wantError(t, await(t, consume(ctx, newClient(t, Config{}, node), receiver)), nil)
+
+			seen := node.requests()
+			wantEqual(t, "requests", len(seen), test.requests)
+			wantEqual(t, "nack", seen[len(seen)-1].body,
+				lastCall(`{"id":"m1","attempt":3,"action":"nack","reject":true,"reason":"no"}`))
+		})
+	}
 }
 
 func TestAConsumerRefusesWrongSettings(t *testing.T) {

@@ -19,20 +19,49 @@ type lease struct {
 	sagaWaits chan struct{} // closed if the message's saga waits only for this attempt, to compensate
 }
 
-func (l *lease) path(action string) string {
-	return "/messages/" + l.messageID + "/" + action
+// A leaseTable has the leases of the messages that wait or run in a consumer.
+type leaseTable struct {
+	mu   sync.Mutex
+	held map[string]*lease // by message id
 }
 
-// keep extends the lease until ctx ends. After a loss, it waits for the message to come back to this consumer.
+// track returns the lease of a message. If the consumer still holds that under an expired lease, it gets the new one.
+func (t *leaseTable) track(message Envelope) (held *lease, isNew bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	held, isKnown := t.held[message.ID]
+	if !isKnown {
+		held = &lease{messageID: message.ID, sagaWaits: make(chan struct{})}
+		t.held[message.ID] = held
+	}
+
+	held.attempt.Store(int64(message.Attempt))
+	held.loss.set(false)
+	return held, !isKnown
+}
+
+func (t *leaseTable) forget(held *lease) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.held, held.messageID)
+}
+
+func extendInterval(lease time.Duration) time.Duration {
+	return lease / 3
+}
+
+// keep extends the lease now, and again until ctx ends. After a loss, it waits for the message to come back to this
+// consumer.
 func (l *lease) keep(ctx context.Context, client *Client, duration time.Duration) {
-	interval := duration / 3
+	interval := extendInterval(duration)
 	var refusedAttempt int64
 	noteSagaCause := sync.OnceFunc(func() {
 		slog.WarnContext(ctx, "the saga is to compensate, and waits for the handler to end", "message_id", l.messageID)
 		close(l.sagaWaits)
 	})
 
-	for pause := interval; sleep(ctx, pause); {
+	for pause := interval; ctx.Err() == nil; sleep(ctx, pause) {
 		if l.loss.isLost() {
 			continue
 		}
@@ -43,7 +72,7 @@ func (l *lease) keep(ctx context.Context, client *Client, duration time.Duration
 		var extended struct {
 			SagaCause string `json:"saga_cause"`
 		}
-		err := client.Call(extendCtx, http.MethodPost, l.path("extend"), body, &extended)
+		err := client.Call(extendCtx, http.MethodPost, "/messages/"+l.messageID+"/extend", body, &extended)
 		cancel()
 
 		if extended.SagaCause != "" {

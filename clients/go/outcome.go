@@ -48,6 +48,9 @@ func encodeReply(ctx context.Context, message Envelope, reply any, maxBytes int)
 		err = errors.New("it is over 64 KiB")
 	case !utf8.Valid(encoded):
 		err = errors.New("it is not UTF-8")
+	case !json.Valid(encoded):
+		// The call that reports it could not be encoded, and would hold up other results.
+		err = errors.New("it is nested too deeply")
 	default:
 		return encoded
 	}
