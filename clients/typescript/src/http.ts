@@ -2,7 +2,15 @@
 
 /** By lower-case name. */
 export type HeaderValues = Record<string, string>;
-type Handle = (headers: HeaderValues, body: Buffer) => Promise<Response>;
+
+/** Not a `Response`, whose streams cost more than all the rest of a call. */
+export interface Answer {
+  status: number;
+  headers?: HeaderValues;
+  body?: string | Uint8Array<ArrayBuffer>;
+}
+
+type Handle = (headers: HeaderValues, body: Buffer) => Promise<Answer>;
 
 /** What the middleware needs of a request of Express or `node:http`. */
 interface NodeRequest extends AsyncIterable<Uint8Array> {
@@ -48,13 +56,24 @@ export type Middleware = (
 /** The hub sends at most 3 MiB of content. */
 const MAX_BODY_BYTES = 4 << 20;
 
-export function errorResponse(status: number, reason: string, headers?: HeaderValues): Response {
-  return Response.json({ reason }, { status, headers });
+export function jsonAnswer(json: string, status = 200, headers?: HeaderValues): Answer {
+  return { status, headers: { "content-type": "application/json", ...headers }, body: json };
+}
+
+export function errorAnswer(status: number, reason: string, headers?: HeaderValues): Answer {
+  return jsonAnswer(JSON.stringify({ reason }), status, headers);
+}
+
+export function stateAnswer(state: string): Answer {
+  return jsonAnswer(JSON.stringify({ state }));
 }
 
 /** @internal */
 export function fetchHandler(handle: Handle): FetchHandler {
-  return (request) => respond(handle, Object.fromEntries(request.headers), request.body ?? []);
+  return async (request) => {
+    const { body, ...init } = await respond(handle, Object.fromEntries(request.headers), request.body ?? []);
+    return new Response(body, init);
+  };
 }
 
 /** @internal */
@@ -64,9 +83,13 @@ export function middleware(handle: Handle): Middleware {
     if (request.readableDidRead && !raw) {
       throw new Error("the signature needs the raw body: mount receiver.express() before express.json()");
     }
-    const result = await respond(handle, request.headers as HeaderValues, raw ?? request);
-    response.writeHead(result.status, Object.fromEntries(result.headers));
-    response.end(Buffer.from(await result.arrayBuffer()));
+    const {
+      status,
+      headers = {},
+      body = "",
+    } = await respond(handle, request.headers as HeaderValues, raw ?? request);
+    response.writeHead(status, headers);
+    response.end(body);
   }
   // Without Express, only a broken connection makes it fail.
   return (request, response, next = () => response.destroy()) => void serve(request, response).catch(next);
@@ -86,9 +109,9 @@ export function fastifyPlugin(handle: Handle): FastifyPlugin {
         method: ["GET", "POST"],
         url,
         async handler({ headers, body = Buffer.alloc(0) }, reply) {
-          const result = await handle(headers as HeaderValues, body as Buffer);
-          reply.code(result.status).headers(Object.fromEntries(result.headers));
-          return reply.send(Buffer.from(await result.arrayBuffer()));
+          const answer = await handle(headers as HeaderValues, body as Buffer);
+          reply.code(answer.status).headers(answer.headers ?? {});
+          return reply.send(Buffer.from(answer.body ?? ""));
         },
       });
     }
@@ -100,12 +123,12 @@ async function respond(
   handle: Handle,
   headers: HeaderValues,
   body: AsyncIterable<Uint8Array> | Uint8Array[],
-): Promise<Response> {
+): Promise<Answer> {
   const chunks: Uint8Array[] = [];
   let size = 0;
   for await (const chunk of body) {
     size += chunk.length;
-    if (size > MAX_BODY_BYTES) return errorResponse(413, "the body is over 4 MiB");
+    if (size > MAX_BODY_BYTES) return errorAnswer(413, "the body is over 4 MiB");
     chunks.push(chunk);
   }
   return handle(headers, Buffer.concat(chunks));

@@ -4,7 +4,7 @@ import { currentAttempt } from "./attempt.js";
 import type { Database } from "./database.js";
 import { HubError } from "./errors.js";
 import { requireHandler } from "./handler-checks.js";
-import { errorResponse } from "./http.js";
+import { errorAnswer, stateAnswer, type Answer } from "./http.js";
 import type { Hub } from "./hub.js";
 import { Reject } from "./message.js";
 import { awaitResult, requireDone } from "./outcome.js";
@@ -101,29 +101,29 @@ export class Participant<Connection, Own = Metadata> {
   }
 
   /** @internal */
-  answer(call: BranchCall<Own>): Promise<Response> {
+  answer(call: BranchCall<Own>): Promise<Answer> {
     // A server that a handler has started inherits its context, in which the transaction would take a second slot.
     return this.database.withPoolLimit(() => currentAttempt.run(undefined, () => this.#transact(call)));
   }
 
-  #transact(call: BranchCall<Own>): Promise<Response> {
+  #transact(call: BranchCall<Own>): Promise<Answer> {
     return this.database.transaction((connection) =>
       call.phase === "status" ? this.#status(call.branch, connection) : this.#advance(call, connection),
     );
   }
 
-  async #status({ transactionId, id }: Branch<Own>, connection: Connection): Promise<Response> {
+  async #status({ transactionId, id }: Branch<Own>, connection: Connection): Promise<Answer> {
     const [row] = await this.database.query<BranchRow[]>(connection, `SELECT * FROM hub_branch ${ROW}`, [
       transactionId,
       id,
     ]);
-    return row ? Response.json({ state: row.state }) : errorResponse(404, "no such branch");
+    return row ? stateAnswer(row.state) : errorAnswer(404, "no such branch");
   }
 
   async #advance(
     { phase, branch, epoch, deadline }: BranchCall<Own>,
     connection: Connection,
-  ): Promise<Response> {
+  ): Promise<Answer> {
     const key = [branch.transactionId, branch.id];
     // Locks the row, even a new one. The state `new` is never committed.
     const [row] = await this.database.query<[BranchRow]>(
@@ -132,7 +132,7 @@ export class Participant<Connection, Own = Metadata> {
        ON CONFLICT (tx_id, branch_id) DO UPDATE SET updated_at = CURRENT_TIMESTAMP RETURNING *`,
       [...key, epoch, deadline, JSON.stringify([branch.metadata, branch.ownMetadata])],
     );
-    if (Number(row.epoch) > epoch) return errorResponse(409, "stale_epoch");
+    if (Number(row.epoch) > epoch) return errorAnswer(409, "stale_epoch");
 
     let { state, reason } = row;
     if (state === "new" && phase === "prepare") {
@@ -142,7 +142,7 @@ export class Participant<Connection, Own = Metadata> {
       state = "aborted";
     } else if (state === "new") {
       await this.database.query(connection, `DELETE FROM hub_branch ${ROW}`, key);
-      return errorResponse(404, "no such branch");
+      return errorAnswer(404, "no such branch");
     } else if (state === "prepared" && (phase === "commit" || phase === "abort")) {
       requireDone(await awaitResult(this.steps[phase](branch, connection)));
       state = phase === "commit" ? "committed" : "aborted";
@@ -150,8 +150,8 @@ export class Participant<Connection, Own = Metadata> {
     const update = `UPDATE hub_branch SET state = ?, epoch = ?, reason = ? ${ROW}`;
     await this.database.query(connection, update, [state, epoch, reason, ...key]);
 
-    if ((state === "aborted") === (phase === "abort")) return Response.json({ state });
-    return errorResponse(409, reason || `the branch is ${state}`);
+    if ((state === "aborted") === (phase === "abort")) return stateAnswer(state);
+    return errorAnswer(409, reason || `the branch is ${state}`);
   }
 
   /** Resolves to the reason for a no. */

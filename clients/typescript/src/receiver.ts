@@ -8,10 +8,13 @@ import { Database } from "./database.js";
 import { requireHandler } from "./handler-checks.js";
 import { Handlers } from "./handlers.js";
 import {
-  errorResponse,
+  errorAnswer,
   fastifyPlugin,
   fetchHandler,
+  jsonAnswer,
   middleware,
+  stateAnswer,
+  type Answer,
   type FastifyPlugin,
   type FetchHandler,
   type HeaderValues,
@@ -123,26 +126,26 @@ export class Receiver {
     return middleware(this.#handle.bind(this, new Verifier(this.#secrets)));
   }
 
-  async #handle(verifier: Verifier, headers: HeaderValues, body: Buffer): Promise<Response> {
+  async #handle(verifier: Verifier, headers: HeaderValues, body: Buffer): Promise<Answer> {
     try {
       return await this.#answer(verifier.read(headers, body));
     } catch (error) {
       if (error instanceof WebhookVerificationError) {
         this.#logger.warn(`refused a call (${error.message}): is \`secret\` the service's signing secret?`);
-        return errorResponse(401, error.message);
+        return errorAnswer(401, error.message);
       }
       this.#logger.error(`the call ${headers["webhook-id"]} failed`, error);
-      return errorResponse(500, failureReason(error));
+      return errorAnswer(500, failureReason(error));
     }
   }
 
-  async #answer(call: HubCall): Promise<Response> {
+  async #answer(call: HubCall): Promise<Answer> {
     switch (call.kind) {
       case "message":
-        return toResponse(await this.handlers.run(new Attempt(call.envelope, this.#logger)));
+        return toAnswer(await this.handlers.run(new Attempt(call.envelope, this.#logger)));
       case "checkBack":
         if (!this.database) throw new Error("a check-back needs new Receiver({ database })");
-        return Response.json({ state: await this.database.outboxState(call.messageId) });
+        return stateAnswer(await this.database.outboxState(call.messageId));
       case "branch":
         if (!this.#participant) throw new Error("a transaction needs new Receiver({ participant })");
         return this.#participant.answer(call.call).catch((error: unknown) => {
@@ -151,27 +154,21 @@ export class Receiver {
             `${call.call.phase} of ${call.call.branch.transactionId} failed, and will be retried`,
             error,
           );
-          return errorResponse(500, failureReason(error));
+          return errorAnswer(500, failureReason(error));
         });
     }
   }
 }
 
-function toResponse(outcome: Outcome): Response {
-  if (outcome === NO_REPLY) return new Response(null, { status: 204 });
+function toAnswer(outcome: Outcome): Answer {
+  if (outcome === NO_REPLY) return { status: 204 };
   // For a body that is not UTF-8, the hub tells a waiting caller that the reply is missing.
-  if (outcome === DROPPED_REPLY) return new Response(Uint8Array.of(0xff));
-  if (typeof outcome === "string")
-    return new Response(outcome, { headers: { "content-type": "application/json" } });
+  if (outcome === DROPPED_REPLY) return { status: 200, body: Uint8Array.of(0xff) };
+  if (typeof outcome === "string") return jsonAnswer(outcome);
 
   const { kind, reason, delaySeconds, onlyThis, snooze, unreadable } = outcome;
-  if (snooze) return errorResponse(423, reason, { "hub-snooze": String(delaySeconds) });
-  if (delaySeconds)
-    return errorResponse(onlyThis ? 423 : 429, reason, { "retry-after": String(delaySeconds) });
+  if (snooze) return errorAnswer(423, reason, { "hub-snooze": String(delaySeconds) });
+  if (delaySeconds) return errorAnswer(onlyThis ? 423 : 429, reason, { "retry-after": String(delaySeconds) });
   // Unlike a 5xx, none of 409, 423 and 429 counts against the circuit breaker.
-  return errorResponse(
-    { rejected: 422, retry: 409, error: 500 }[kind],
-    reason,
-    unreadableHeaders(unreadable),
-  );
+  return errorAnswer({ rejected: 422, retry: 409, error: 500 }[kind], reason, unreadableHeaders(unreadable));
 }

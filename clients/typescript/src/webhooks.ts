@@ -1,5 +1,7 @@
 /** Verifies and reads the calls that the hub makes to a service. No I/O. */
 
+import { createHmac } from "node:crypto";
+
 import { Webhook, WebhookVerificationError } from "standardwebhooks";
 
 import { clean } from "./config.js";
@@ -13,6 +15,21 @@ export type HubCall =
   | { kind: "branch"; call: BranchCall }
   | { kind: "checkBack"; messageId: string };
 
+/** The library's own SHA-256 is JavaScript, and takes most of the time for a large message. */
+class NativeWebhook extends Webhook {
+  readonly #key: Buffer;
+
+  constructor(secret: string) {
+    super(secret);
+    this.#key = Buffer.from(secret, "base64");
+  }
+
+  override sign(id: string, time: Date, payload: string | Uint8Array): string {
+    const hmac = createHmac("sha256", this.#key).update(`${id}.${Math.floor(time.getTime() / 1000)}.`);
+    return `v1,${hmac.update(payload).digest("base64")}`;
+  }
+}
+
 export class Verifier {
   readonly #webhooks: Webhook[];
 
@@ -23,7 +40,7 @@ export class Verifier {
         "new Receiver({ secret }) needs the service's signing secret: base64 of at least 24 bytes",
       );
     }
-    this.#webhooks = keys.map((key) => new Webhook(key.padEnd(Math.ceil(key.length / 4) * 4, "=")));
+    this.#webhooks = keys.map((key) => new NativeWebhook(key.padEnd(Math.ceil(key.length / 4) * 4, "=")));
   }
 
   /**

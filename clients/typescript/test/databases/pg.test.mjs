@@ -78,7 +78,7 @@ test("handlers and participants of two databases leave one connection of their s
 
   const [reply, vote] = await Promise.all([deliver(receiver, "t"), participant.answer(call)]);
   assert.equal(reply, 7);
-  assert.deepEqual(await vote.json(), { state: "prepared" });
+  assert.deepEqual(JSON.parse(vote.body), { state: "prepared" });
 });
 
 test("a role needs no right to create hub_outgoing, and only INSERT to send", async (t) => {
