@@ -83,19 +83,21 @@ func (f fields) checkText(field string, most int) error {
 		return nil
 	}
 
-	// JSON has one replacement for all invalid bytes, so different keys would become the same.
-	if text, _ := f[field].(string); !utf8.ValidString(text) {
+	text, isString := f[field].(string)
+	if !isString {
+		// A type such as a UUID is a string only in JSON.
+		encoded, err := encodeJSON(f[field])
+		if err != nil {
+			return err
+		}
+		isString = decodeJSON(encoded, &text) == nil
+	}
+
+	switch {
+	case !utf8.ValidString(text):
+		// JSON has one replacement for all invalid bytes, so different keys would become the same.
 		return fmt.Errorf("%s must be UTF-8: encode bytes as hex", field)
-	}
-
-	// A type such as a UUID is a string only in JSON.
-	encoded, err := encodeJSON(f[field])
-	if err != nil {
-		return err
-	}
-
-	var text string
-	if decodeJSON(encoded, &text) != nil || text == "" || utf8.RuneCountInString(text) > most {
+	case !isString || text == "" || utf8.RuneCountInString(text) > most:
 		return fmt.Errorf("%s must be a string of 1 to %d characters", field, most)
 	}
 	return nil

@@ -57,7 +57,7 @@ func (o Outbox) Publish(ctx context.Context, topic, messageType string, content 
 }
 
 func (o Outbox) addMessage(ctx context.Context, message fields) error {
-	if err := errors.Join(message.check(), checkContent(message["content"])); err != nil {
+	if err := message.check(); err != nil {
 		return err
 	}
 	return o.insert(ctx, message)
@@ -150,6 +150,12 @@ func (o Outbox) insert(ctx context.Context, row fields) error {
 	encoded, err := encodeJSON(row)
 	if err != nil {
 		return err
+	}
+	// Only so large a row can have too much content, and the check encodes that again.
+	if len(encoded) > maxContentBytes {
+		if err := checkContent(row["content"]); err != nil {
+			return err
+		}
 	}
 
 	from := inheritedFrom(ctx)
