@@ -384,6 +384,11 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         FieldError::invalid(self.path.pointer_to(name), detail).add_to(self.errors);
     }
 
+    /// Reports `name` as too large.
+    pub fn too_large(&mut self, name: &str, detail: impl Into<String>) {
+        FieldError::too_large(self.path.pointer_to(name), detail).add_to(self.errors);
+    }
+
     /// Reports a value of `name` that belongs to a later version.
     pub fn unsupported_value(&mut self, name: &str) {
         FieldError::unsupported(self.path.pointer_to(name)).add_to(self.errors);

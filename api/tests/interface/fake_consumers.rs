@@ -151,7 +151,7 @@ impl Consumers for FakeConsumers {
         let Receive { target, count, lease, timeout, wait, .. } = receive;
         #[expect(clippy::disallowed_methods, reason = "the fake waits in the time of the runtime")]
         let deadline = tokio::time::Instant::now().into_std() + timeout;
-        let leased = self.take(Take { target, count, max_bytes: u64::MAX, lease }, deadline).await?;
+        let leased = self.take(Take::new(target, count, lease), deadline).await?;
         if leased.is_empty() {
             wait.await;
         }

@@ -34,6 +34,7 @@ impl Leases<'_> {
             max: Some(max),
             lease_seconds: Some(LEASE_SECONDS),
             wait_seconds: Some(WAIT_SECONDS),
+            ..ReceiveInput::default()
         };
         let call = Call::post(format!("/api/v1/services/{service}/receive")).json(json!(input).to_string());
 

@@ -1,5 +1,6 @@
 //! Delivery: attempts, what an answer means, and when to try again.
 
+mod ahead;
 mod attempt;
 mod lease;
 mod outcome;
@@ -8,6 +9,7 @@ mod retry_budget;
 mod snooze;
 mod unreadable;
 
+pub use ahead::{Ahead, AheadLimit, may_wait};
 pub use attempt::{Claim, SettleOutcome, Settlement};
 pub use lease::{Ack, ConsumerLease, LEASE_EXPIRED_ERROR, LEASE_GRACE_PERIOD, LeaseRefusal, MAX_LEASE, Nack};
 pub(crate) use outcome::refuses_content;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 
 use super::{AcceptRefusal, Claimed, Consistency, StoreError};
-use crate::delivery::{Ack, Settlement};
+use crate::delivery::{Ack, Ahead, AheadLimit, Settlement};
 use crate::id::{MessageId, ServiceName};
 use crate::message::{BlockedKey, BlockedKeyCount, Cursor, Page, Status, Summary};
 
@@ -16,12 +16,34 @@ use crate::message::{BlockedKey, BlockedKeyCount, Cursor, Page, Status, Summary}
 pub struct Take {
     /// The target whose messages are taken.
     pub target: ServiceName,
-    /// Most messages.
+    /// Most messages, apart from those `ahead`.
     pub count: u32,
+    /// Further messages, as far as [`AheadLimit`] allows. A store may give none.
+    pub ahead: Ahead,
     /// Most bytes of their contents and metadata. The first message always fits.
     pub max_bytes: u64,
     /// How long the leases last.
     pub lease: Duration,
+}
+
+impl Take {
+    /// For messages of any size, and none ahead.
+    #[must_use]
+    pub fn new(target: ServiceName, count: u32, lease: Duration) -> Self {
+        Self { target, count, ahead: Ahead::default(), max_bytes: u64::MAX, lease }
+    }
+
+    /// Most messages in all.
+    #[must_use]
+    pub const fn total(&self) -> u32 {
+        self.count.saturating_add(self.ahead.count)
+    }
+
+    /// `None` if it asks for no message ahead.
+    #[must_use]
+    pub fn ahead_limit(&self) -> Option<AheadLimit> {
+        (self.ahead.count > 0).then(|| AheadLimit::new(self.count, self.ahead))
+    }
 }
 
 /// The result of an ack.

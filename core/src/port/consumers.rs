@@ -15,8 +15,10 @@ use crate::message::Summary;
 pub struct Receive<'a> {
     /// Its service.
     pub target: ServiceName,
-    /// Most messages.
+    /// Most messages that it starts at once.
     pub count: u32,
+    /// Most further messages, which wait in the consumer.
+    pub ahead: u32,
     /// How long the leases last.
     pub lease: Duration,
     /// Time limit for each call to the store.
@@ -27,24 +29,34 @@ pub struct Receive<'a> {
     pub wait: Pin<Box<dyn Future<Output = ()> + Send + 'a>>,
 }
 
+/// A lease that a consumer ends without an ack.
+#[derive(Clone, Debug)]
+pub struct ReturnedLease {
+    pub lease: ConsumerLease,
+    /// The state of the message before.
+    pub summary: Summary,
+    /// `None` if the consumer has not begun the work.
+    pub nack: Option<Nack>,
+}
+
 /// Hands messages to consumers, and settles them by the rules of their service.
 #[async_trait]
 pub trait Consumers: Send + Sync + 'static {
     /// Leases messages as soon as there are any. Gives none while the service is paused, not in the mode
     /// `pull`, or under a restore hold. A message without retries left becomes a dead letter instead.
+    /// All after the first `count` may wait in the consumer.
     async fn receive(&self, receive: Receive<'_>) -> Result<Vec<Claimed>, StoreError>;
 
     /// Acknowledges messages, each with its state before.
     async fn ack(&self, acks: Vec<(Ack, Summary)>, deadline: Instant) -> Result<Vec<AckOutcome>, StoreError>;
 
-    /// Ends a lease with a retry or a dead letter, and says which; `None` if the lease was lost meanwhile.
-    async fn nack(
+    /// Ends leases in one write, each with a retry, a dead letter or a release, and says which; `None` if the
+    /// lease was lost meanwhile.
+    async fn return_leases(
         &self,
-        lease: ConsumerLease,
-        summary: &Summary,
-        nack: Nack,
+        leases: Vec<ReturnedLease>,
         deadline: Instant,
-    ) -> Result<Option<SettleOutcome>, StoreError>;
+    ) -> Result<Vec<Option<SettleOutcome>>, StoreError>;
 }
 
 /// Tells callers when a message has ended.

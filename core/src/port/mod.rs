@@ -34,7 +34,7 @@ pub use cluster::{
     QuorumCheck, Readiness, Role, SnapshotProgress, StoreStatus, Trouble,
 };
 pub use consumer_queue::{AckOutcome, ConsumerQueue, StoreListener, Take};
-pub use consumers::{Consumers, MessageWatcher, Receive};
+pub use consumers::{Consumers, MessageWatcher, Receive, ReturnedLease};
 pub use control_copy::{
     ControlCopyStore, CopyBarrier, CopyHeader, CopySource, CopyUpdate, CopyVersion, EncryptedRecord,
     MIN_COPY_SILENCE, NoCopy,

@@ -69,6 +69,12 @@ enums! {
         RetryAfter, ReplyCut, Damaged, Snoozed,
     }
 
+    /// What a consumer does with a message. `release`: it has not begun the work.
+    ResultAction { Ack, Nack, Release }
+
+    /// What a consumer cannot read. `type`: it has no handler. `content`: that does not fit the handler.
+    UnreadablePart { Type, Content }
+
     /// Why the hub gave up on a message.
     DeadReason { Gone, Rejected, Exhausted, TooOld, NoTarget, BacklogFull, AccessDenied }
 

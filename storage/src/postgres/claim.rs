@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use hub_core::backlog::BacklogSize;
-use hub_core::delivery::{Claim, LEASE_EXPIRED_ERROR, LEASE_GRACE_PERIOD};
+use hub_core::delivery::{AheadLimit, Claim, LEASE_EXPIRED_ERROR, LEASE_GRACE_PERIOD};
 use hub_core::fairness::{FlowCounts, FlowKey};
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::message::{AGING_INTERVAL, Attempt};
@@ -28,11 +28,17 @@ use super::{clock_offset, row, saga_fence};
 use crate::freeze::FreezeDetector;
 use crate::rabbitmq::RowClaimRequest;
 
+/// [`may_wait`](hub_core::delivery::may_wait) for a delivery `d`. A quote inside a JSON string is escaped, so
+/// the pattern matches only the name of a field.
+pub(super) const MAY_WAIT: &str = "(d.retry_count = 0 AND NOT EXISTS (SELECT FROM messages o \
+     WHERE o.id = ANY (ARRAY[d.id]) AND (o.max_retries = 0 OR o.extras ~ '[{,]\"(ended_)?saga\":')))";
+
 pub(super) static CLAIM: LazyLock<String> = LazyLock::new(|| {
     format!(
         include_str!("sql/claim.sql"),
         claimed_columns = claimed_columns(),
-        above_floor = above_floor("$10", "w.target")
+        above_floor = above_floor("$10", "w.target"),
+        may_wait = MAY_WAIT
     )
 });
 pub(super) static CLAIM_BY_ID: LazyLock<String> =
@@ -236,12 +242,14 @@ pub(super) async fn claim(
     owner: NodeId,
     wants: Vec<FreeSlots>,
     max_bytes: u64,
+    ahead: Option<AheadLimit>,
     deadline: Instant,
 ) -> Result<Vec<Claimed>, StoreError> {
     expire_claims(inner, deadline).await.map_err(PgError::into_read_error)?;
 
     let wants = FreeSlots::merge(&wants);
-    let mut budget = ByteBudget { max_bytes, enough_bytes: FreeSlots::total_bytes(&wants), is_unused: true };
+    let mut budget =
+        Budget { max_bytes, enough_bytes: FreeSlots::total_bytes(&wants), is_unused: true, ahead };
     let version = |want: &FreeSlots| inner.schedulers.with(&want.target, |scheduler| scheduler.version());
     let versions: HashMap<_, _> = wants.iter().map(|want| (want.target.clone(), version(want))).collect();
     let (mut planned, mut by_due_time) = split_by_plan(inner, wants);
@@ -282,19 +290,23 @@ fn split_by_plan(inner: &Inner, wants: Vec<FreeSlots>) -> (Vec<PlannedTarget<'_>
     (planned, by_due_time)
 }
 
-/// How many more bytes a claim may take, over all its targets.
-pub(super) struct ByteBudget {
+/// How much more a claim may take, over all its targets.
+pub(super) struct Budget {
     /// No message may exceed this, except the first.
     max_bytes: u64,
     /// The last message may exceed this.
     enough_bytes: u64,
     is_unused: bool,
+    /// For a take that asks for messages ahead.
+    pub(super) ahead: Option<AheadLimit>,
 }
 
-impl ByteBudget {
+impl Budget {
     /// Counts a message if it fits.
-    pub(super) const fn try_spend(&mut self, bytes: u64) -> bool {
-        let fits = self.enough_bytes > 0 && (self.is_unused || bytes <= self.max_bytes);
+    pub(super) fn try_spend(&mut self, bytes: u64, may_wait: bool) -> bool {
+        let fits = self.enough_bytes > 0
+            && (self.is_unused || bytes <= self.max_bytes)
+            && self.ahead.as_mut().is_none_or(|ahead| ahead.try_add(bytes, may_wait));
         if fits {
             self.max_bytes = self.max_bytes.saturating_sub(bytes);
             self.enough_bytes = self.enough_bytes.saturating_sub(bytes);
@@ -372,12 +384,13 @@ impl<'a> ClaimTransaction<'a> {
     async fn claim_by_due_time(
         &mut self,
         wants: &[FreeSlots],
-        budget: &ByteBudget,
+        budget: &Budget,
     ) -> Result<Vec<ServiceName>, PgError> {
         if wants.is_empty() {
             return Ok(Vec::new());
         }
 
+        let room = budget.ahead;
         let query = sqlx::query(CLAIM.as_str())
             .bind(array(wants, |want| want.target.as_str()))
             .bind(array(wants, |want| i64::from(want.count)))
@@ -389,7 +402,10 @@ impl<'a> ClaimTransaction<'a> {
             .bind(array(wants, |want| byte_limit(want.max_bytes)))
             .bind(byte_limit(budget.enough_bytes))
             .bind(self.inner.floors.to_json())
-            .bind(budget.is_unused);
+            .bind(budget.is_unused)
+            .bind(room.map(|room| i64::from(room.at_once)))
+            .bind(room.map(|room| i64::from(room.urgent)))
+            .bind(room.map(|room| byte_limit(room.bytes)));
         let before = self.claimed.len();
         self.grant(query, wants.iter().map(|want| want.claim_duration).collect()).await?;
 
@@ -403,7 +419,9 @@ impl<'a> ClaimTransaction<'a> {
         let total: u64 = granted.values().map(|size| size.bytes).sum();
         let is_drained = |want: &&FreeSlots| {
             let size = granted.get(&want.target).copied().unwrap_or_default();
-            size.count < want.count.into() && size.bytes < want.max_bytes
+            // Beyond those that start at once, the next message may only have been unable to wait.
+            let count = room.map_or(want.count, |room| room.at_once.min(want.count));
+            size.count < count.into() && size.bytes < want.max_bytes
         };
         let has_bytes_left = total < budget.enough_bytes && total < budget.max_bytes / 2;
         Ok(wants

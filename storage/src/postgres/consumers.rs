@@ -39,12 +39,14 @@ pub(super) static EXHAUSTED: LazyLock<String> = LazyLock::new(|| {
 #[async_trait]
 impl ConsumerQueue for Store {
     async fn take(&self, take: Take, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
-        let Take { target, count, max_bytes, lease } = take;
+        let (count, ahead) = (take.total(), take.ahead_limit());
+        let Take { target, max_bytes, lease, .. } = take;
         claim::claim(
             self.inner(),
             NodeId::CONSUMER,
             vec![FreeSlots::new(target, count, lease)],
             max_bytes,
+            ahead,
             deadline,
         )
         .await

@@ -4,6 +4,7 @@
 //! lock lasts until the commit, so the count is exact across nodes.
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 use std::time::Instant;
 
 use hub_core::fairness::{
@@ -14,14 +15,15 @@ use hub_core::port::{Claimed, FreeSlots, StoreError};
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
-use super::claim::{self, ByteBudget, ClaimTransaction};
+use super::claim::{self, Budget, ClaimTransaction};
 use super::error::PgError;
 use super::inner::Inner;
 use super::row;
 use super::tables::array;
 use crate::rabbitmq::RowClaimRequest;
 
-pub(super) const PICK_SHARES: &str = include_str!("sql/pick_shares.sql");
+pub(super) static PICK_SHARES: LazyLock<String> =
+    LazyLock::new(|| format!(include_str!("sql/pick_shares.sql"), may_wait = claim::MAY_WAIT));
 
 /// The targets are sorted, so that two claims never deadlock. A node that freezes with the locks soon loses
 /// them.
@@ -111,10 +113,10 @@ impl Drop for PlannedTarget<'_> {
 pub(super) async fn claim_shares(
     transaction: &mut ClaimTransaction<'_>,
     targets: &mut [PlannedTarget<'_>],
-    budget: &mut ByteBudget,
+    budget: &mut Budget,
 ) -> Result<(Vec<Vec<ShareResult>>, Vec<FreeSlots>), PgError> {
     plan(transaction, targets).await?;
-    let mut picked = pick(transaction, targets).await?.into_iter();
+    let mut picked = pick(transaction, targets, budget.ahead.is_some()).await?.into_iter();
 
     let (mut requests, mut results, mut rest) = (Vec::new(), Vec::new(), Vec::new());
     for PlannedTarget { want, plan, .. } in &*targets {
@@ -124,8 +126,8 @@ pub(super) async fn claim_shares(
 
         for (share, rows) in plan.shares.iter().zip(&mut picked) {
             let mut count = 0;
-            for (head, bytes) in rows.iter().take(share.count as usize) {
-                is_cut = is_cut || left.max_bytes == 0 || !budget.try_spend(*bytes);
+            for Picked { head, bytes, may_wait } in rows.iter().take(share.count as usize) {
+                is_cut = is_cut || left.max_bytes == 0 || !budget.try_spend(*bytes, *may_wait);
                 if is_cut {
                     break;
                 }
@@ -138,7 +140,7 @@ pub(super) async fn claim_shares(
                 count += 1;
             }
             left.count -= count;
-            let next = rows.get(count as usize).map(|(head, _)| *head);
+            let next = rows.get(count as usize).map(|row| row.head);
             of_target.push(ShareResult { granted: Share { count, ..*share }, next });
         }
 
@@ -219,11 +221,21 @@ pub(super) async fn read_claim_counts(inner: &Inner, target: &ServiceName) -> Re
     rows.iter().map(|row| Ok((row::flow(row, "flow")?, row::sum(row, "count")?))).collect()
 }
 
-/// Locks the rows of all shares. Returns those of each share, with their sizes.
+/// A message that is locked for a share.
+#[derive(Clone)]
+struct Picked {
+    head: Head,
+    bytes: u64,
+    /// Read only for a take that asks for messages ahead.
+    may_wait: bool,
+}
+
+/// Locks the rows of all shares, and returns those of each.
 async fn pick(
     transaction: &mut ClaimTransaction<'_>,
     targets: &[PlannedTarget<'_>],
-) -> Result<Vec<Vec<(Head, u64)>>, PgError> {
+    is_ahead: bool,
+) -> Result<Vec<Vec<Picked>>, PgError> {
     let inner = transaction.inner;
     let has_floors = inner.floors.is_enabled();
 
@@ -239,17 +251,18 @@ async fn pick(
         return Ok(picked);
     }
 
-    let query = sqlx::query(PICK_SHARES)
+    let query = sqlx::query(PICK_SHARES.as_str())
         .bind(array(&shares, |(target, ..)| target.as_str()))
         .bind(array(&shares, |(_, share, _)| i16::from(share.priority.get())))
         .bind(array(&shares, |(_, share, _)| share.flow.to_stored()))
         .bind(array(&shares, |(_, share, _)| i64::from(share.count)))
         .bind(array(&shares, |(.., floor)| floor.map(|head| head.due.as_millis())))
-        .bind(array(&shares, |(.., floor)| floor.map_or(Uuid::nil(), |head| head.id.0)));
+        .bind(array(&shares, |(.., floor)| floor.map_or(Uuid::nil(), |head| head.id.0)))
+        .bind(is_ahead);
     for row in &transaction.fetch(query).await? {
         let bytes = row::count::<u32>(row, "bytes")?.into();
         if let Some(rows) = picked.get_mut(claim::read_position(row)?) {
-            rows.push((read_head(row)?, bytes));
+            rows.push(Picked { head: read_head(row)?, bytes, may_wait: row::get(row, "may_wait")? });
         }
     }
     Ok(picked)

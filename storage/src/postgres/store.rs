@@ -358,7 +358,7 @@ impl DeliveryQueue for Store {
     }
 
     async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
-        claim::claim(&self.inner, self.inner.ports.node, wants, u64::MAX, deadline).await
+        claim::claim(&self.inner, self.inner.ports.node, wants, u64::MAX, None, deadline).await
     }
 
     async fn claim_untried(

@@ -102,8 +102,8 @@ impl Flows {
                 };
                 claim.plans = FreeSlots::merge(&claim.free_slots).into_iter().filter_map(plan).collect();
             }
-            Command::Take { take, plan, .. } if take.count > 0 => {
-                *plan = self.plan(*request, &take.target, take.count, NodeId::CONSUMER);
+            Command::Take { take, plan, .. } if take.total() > 0 => {
+                *plan = self.plan(*request, &take.target, take.total(), NodeId::CONSUMER);
             }
             _ => {}
         }

@@ -321,7 +321,7 @@ impl Harness {
             self.queue.due().await?;
         }
 
-        let take = Take { target: service(target)?, count, max_bytes: u64::MAX, lease: LEASE };
+        let take = Take::new(service(target)?, count, LEASE);
         Ok(self.consumers.take(take, self.deadline()).await?)
     }
 

@@ -162,7 +162,7 @@ pub(super) async fn a_take_stops_at_its_byte_limit_but_gets_at_least_one_message
     let size = harness.message(1, "sender", "puller")?.bytes();
     let mut rest = ids.as_slice();
     for (max_bytes, count) in [(1, 1), (3 * size - 1, 2), (2 * size, 2)] {
-        let take = Take { target: service("puller")?, count: 10, max_bytes, lease: LEASE };
+        let take = Take { max_bytes, ..Take::new(service("puller")?, 10, LEASE) };
         let taken = harness.consumers.take(take, harness.deadline()).await?;
         let taken: Vec<_> = taken.iter().map(|one| (one.message.id, one.claim.attempt)).collect();
         let (expected, later) = rest.split_at(count);
@@ -395,7 +395,7 @@ pub(super) async fn only_messages_without_retries_are_taken_as_exhausted(harness
     harness.advance(LEASE).await?;
     harness.expire_leases().await?;
 
-    let take = Take { target: service("puller")?, count: 10, max_bytes: u64::MAX, lease: LEASE };
+    let take = Take::new(service("puller")?, 10, LEASE);
     ensure_eq!(
         harness.consumers.take_exhausted(take.clone(), 1, harness.deadline()).await?,
         [],

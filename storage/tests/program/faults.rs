@@ -136,7 +136,7 @@ impl Harness {
     }
 
     async fn take(&self, count: u32) -> Result<Vec<hub_core::port::Claimed>, StoreError> {
-        let take = Take { target: target(), count, max_bytes: u64::MAX, lease: LEASE };
+        let take = Take::new(target(), count, LEASE);
         self.store.take(take, self.deadline()).await
     }
 
@@ -351,7 +351,7 @@ async fn a_node_that_has_restarted_recognises_a_repeated_take() {
     };
     let items = vec![Item::from(message(1, now)), Item::from(message(2, now))];
     apply_after_start(1, Command::Insert(Insert::new(items, false, BacklogLimits::NONE))).await;
-    let take = Take { target: target(), count: 1, max_bytes: u64::MAX, lease: LEASE };
+    let take = Take::new(target(), 1, LEASE);
     let take = Command::Take { take, aging_interval: LEASE, plan: None, tag: TakeTag::new(u64::MAX) };
 
     let first = apply_after_start(2, take.clone()).await;

@@ -219,8 +219,7 @@ fn commands() -> Vec<(&'static str, Command)> {
     };
     let insert = Insert::new(items, true, limits);
     let want = FreeSlots::new("world".parse().unwrap(), 50, Duration::from_secs(20));
-    let take =
-        Take { target: want.target.clone(), count: 100, max_bytes: 16 << 20, lease: want.claim_duration };
+    let take = Take { max_bytes: 16 << 20, ..Take::new(want.target.clone(), 100, want.claim_duration) };
     let claim_one = ClaimOne {
         owner: NodeId(300),
         term: 7,
@@ -324,8 +323,7 @@ fn commands_with_flows() -> [(&'static str, Command); 6] {
         fills: false,
     };
     let want = FreeSlots::new("world".parse().unwrap(), 50, Duration::from_secs(20));
-    let take =
-        Take { target: want.target.clone(), count: 100, max_bytes: 16 << 20, lease: want.claim_duration };
+    let take = Take { max_bytes: 16 << 20, ..Take::new(want.target.clone(), 100, want.claim_duration) };
     let one = ClaimOne {
         owner: NodeId(300),
         term: 7,

@@ -6,17 +6,19 @@ use std::sync::Arc;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
+use hub_core::control;
 use hub_core::delivery::Ack;
 use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
 use hub_core::message::{Attempt, MAX_REPLY_BYTES, Summary};
 use hub_core::port::{AckOutcome, Consistency};
-use hub_core::saga::{NO_ROOM_FOR_REPLY_ERROR, Saga};
-use hub_types::consumer::{AckBatchInput, AckBatchItem, AckBatchView, AckInput, LeaseView};
+use hub_core::saga::NO_ROOM_FOR_REPLY_ERROR;
+use hub_types::consumer::{AckBatchInput, AckBatchView, AckInput, LeaseView};
 use hub_types::message::MessageStatus;
+use serde_json::value::RawValue;
 
 use super::audit::ConsumerAudit;
-use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
+use super::{MAX_BODY_BYTES, admit_call, batch_item, read_summaries, require_own};
 use crate::extract::{Params, message_id, read_body, read_optional_body};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
@@ -47,6 +49,15 @@ fn read_ack_batch(reader: &mut Reader<'_, '_, '_>) -> AckBatchInput {
     AckBatchInput { ids, attempts }
 }
 
+/// Reads `reply` and `reply_dropped`.
+pub(super) fn read_reply<'a>(reader: &mut Reader<'a, '_, '_>) -> (Option<&'a RawValue>, bool) {
+    let reply = reader.raw("reply");
+    if reply.is_some_and(|reply| reply.get().len() > MAX_REPLY_BYTES) {
+        reader.too_large("reply", format!("must be at most {MAX_REPLY_BYTES} bytes"));
+    }
+    (reply, reader.typed("reply_dropped", "true or false").unwrap_or(false))
+}
+
 /// Acknowledge a message
 ///
 /// Ends a pulled or deferred message as `delivered`. This works for any open message that was handed out at
@@ -70,26 +81,13 @@ pub(super) async fn ack(
     admit_call(&change.caller, params)?;
     let message = message_id(&id)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_REPLY_BYTES + MAX_BODY_BYTES).await?;
-    let AckInput { attempt, reply, reply_dropped } = json::read_valid(&body.bytes, |reader| AckInput {
-        attempt: reader.number("attempt", 1, u32::MAX),
-        reply: reader.raw("reply"),
-        reply_dropped: reader.typed("reply_dropped", "true or false").unwrap_or(false),
+    let AckInput { attempt, reply, reply_dropped } = json::read_valid(&body.bytes, |reader| {
+        let (reply, reply_dropped) = read_reply(reader);
+        AckInput { attempt: reader.number("attempt", 1, u32::MAX), reply, reply_dropped }
     })?;
-    if reply.is_some_and(|reply| reply.get().len() > MAX_REPLY_BYTES) {
-        let detail = format!("must be at most {MAX_REPLY_BYTES} bytes");
-        return Err(Problem::fields(vec![FieldError::too_large("/reply", detail)]));
-    }
-
-    // After the ack, the saga soon has another message.
-    let is_lost = reply.is_some_and(|reply| {
-        let lacks_room = |saga: &Arc<Saga>| !saga.has_room_for_reply(reply.get().len());
-        hub.view.with(|state| state.sagas.by_message().get(&message).is_some_and(lacks_room))
-    });
-    let warnings = if is_lost { vec![NO_ROOM_FOR_REPLY_ERROR.to_owned()] } else { Vec::new() };
 
     let ack = Ack { message, attempt, reply: reply.map(|reply| reply.get().into()), reply_dropped };
-    let view = ack_all(&hub, &change, vec![ack]).await?.pop().ok_or_else(Problem::internal)??;
-    Ok(Json(LeaseView { warnings, ..view }))
+    ack_all(&hub, &change, vec![ack]).await?.pop().ok_or_else(Problem::internal)?.map(Json)
 }
 
 /// Acknowledge several messages
@@ -116,21 +114,23 @@ pub(super) async fn ack_batch(
     let acks = ids.into_iter().map(|message| Ack { attempt: attempts.next(), ..Ack::new(message) }).collect();
 
     let outcomes = ack_all(&hub, &change, acks).await?;
-    let results = outcomes.into_iter().map(|outcome| match outcome {
-        Ok(view) => AckBatchItem::Delivered(view),
-        Err(problem) => AckBatchItem::Refused(Box::new(problem.body(None, None))),
-    });
-    Ok(Json(AckBatchView { results: results.collect() }))
+    Ok(Json(AckBatchView { results: outcomes.iter().map(batch_item).collect() }))
 }
 
 /// Acknowledges the caller's messages in one write. Returns a result for each ack, in order.
-async fn ack_all(
+pub(super) async fn ack_all(
     hub: &Hub,
     change: &ChangeRequest,
     acks: Vec<Ack>,
 ) -> Result<Vec<Result<LeaseView, Problem>>, Problem> {
+    if acks.is_empty() {
+        return Ok(Vec::new());
+    }
+
     let deadline = hub.deadline();
     let ids: Vec<MessageId> = acks.iter().map(|ack| ack.message).collect();
+    // After the ack, the saga soon has another message.
+    let warnings: Vec<_> = hub.view.with(|state| acks.iter().map(|ack| warnings(state, ack)).collect());
     // The target of a message never changes, so this node must catch up only if it lacks one.
     let mut summaries = read_summaries(hub, &ids, Consistency::Stale, deadline).await?;
     if summaries.contains(&None) {
@@ -155,14 +155,22 @@ async fn ack_all(
         hub.store_call(deadline, hub.consumers.ack(allowed, deadline)).await?
     };
     let mut outcomes = outcomes.into_iter();
-    let results = ids.into_iter().zip(checks).map(|(id, check)| {
+    let results = ids.into_iter().zip(checks).zip(warnings).map(|((id, check), warnings)| {
         let outcome = check.and_then(|()| outcomes.next().ok_or_else(Problem::internal));
-        outcome.and_then(|outcome| ack_view(id, outcome)).map_err(|problem| problem.message_id(id))
+        let view = outcome.and_then(|outcome| ack_view(id, outcome));
+        view.map(|view| LeaseView { warnings, ..view }).map_err(|problem| problem.message_id(id))
     });
     let results: Vec<_> = results.collect();
 
     audit.ended(|id| results.iter().flatten().any(|view| view.id == id)).await;
     Ok(results)
+}
+
+fn warnings(state: &control::State, ack: &Ack) -> Vec<String> {
+    let is_lost = ack.reply.as_ref().is_some_and(|reply| {
+        state.sagas.by_message().get(&ack.message).is_some_and(|saga| !saga.has_room_for_reply(reply.len()))
+    });
+    if is_lost { vec![NO_ROOM_FOR_REPLY_ERROR.to_owned()] } else { Vec::new() }
 }
 
 /// Unless the sender asked for the reply, only its start is kept, like that of any response.

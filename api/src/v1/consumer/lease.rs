@@ -1,5 +1,6 @@
 //! The calls that need the current lease on a message: nack, release and extend.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use hub_core::delivery::{
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Summary};
-use hub_core::port::Consistency;
+use hub_core::port::{Consistency, ReturnedLease};
 use hub_types::consumer::{ExtendInput, LeaseView, NackInput, ReleaseInput};
 use hub_types::message::MessageStatus;
 
@@ -57,29 +58,11 @@ pub(super) async fn nack(
     admit_call(&change.caller, params)?;
     let id = message_id(&id)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-    let NackInput { attempt, delay_seconds, reject, snooze, reason } =
-        json::read_valid(&body.bytes, read_nack)?;
-    let delay = delay_seconds.map(|seconds| Duration::from_secs(seconds.into()));
+    let input = json::read_valid(&body.bytes, read_nack)?;
     let unreadable = change.headers.get(Unreadable::HEADER).map(|value| Unreadable::parse(value.as_bytes()));
-    // A test message must end with its first attempt.
-    let snooze = snooze && !id.is_test();
-    let nack = Nack { delay, reject, snooze, unreadable, reason: reason.map(Arc::from) };
 
-    let deadline = hub.deadline();
-    let summary = read_own(&hub, &change.caller, id, deadline).await?;
-    let work = async {
-        unlock_key(&hub, id, &summary, attempt, deadline).await?;
-        let lease = find_lease(id, &summary, attempt)?;
-        match hub.store_call(deadline, hub.consumers.nack(lease, &summary, nack, deadline)).await? {
-            Some(SettleOutcome::RetryAt { at, .. }) => Ok((MessageStatus::Retrying, Some(at))),
-            Some(_) => Ok((MessageStatus::DeadLetter, None)),
-            None => Err(lease_lost(id, attempt)),
-        }
-    };
-
-    let audit = ConsumerAudit::new(&hub, &change, "message.nack", [(id, &summary.target)]);
-    let (status, retry_at) = audit.around(work).await?;
-    Ok(Json(LeaseView { retry_at, ..LeaseView::new(id, status) }))
+    let returned = Return { id, attempt: input.attempt, nack: Some(to_nack(id, input, unreadable)) };
+    return_one(&hub, &change, returned).await.map(Json)
 }
 
 /// Release a lease
@@ -108,14 +91,7 @@ pub(super) async fn release(
     let ReleaseInput { attempt } =
         json::read_valid(&body.bytes, |reader| ReleaseInput { attempt: read_attempt(reader) })?;
 
-    let deadline = hub.deadline();
-    let summary = read_own(&hub, &change.caller, id, deadline).await?;
-    let work = async {
-        unlock_key(&hub, id, &summary, attempt, deadline).await?;
-        settle(&hub, find_lease(id, &summary, attempt)?.release(hub.clock.now()), deadline).await
-    };
-
-    ConsumerAudit::new(&hub, &change, "message.release", [(id, &summary.target)]).around(work).await?;
+    return_one(&hub, &change, Return { id, attempt, nack: None }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -164,11 +140,11 @@ pub(super) async fn extend(
     }))
 }
 
-fn read_attempt(reader: &mut Reader<'_, '_, '_>) -> u32 {
+pub(super) fn read_attempt(reader: &mut Reader<'_, '_, '_>) -> u32 {
     reader.required_number("attempt", 1, u32::MAX).unwrap_or_default()
 }
 
-fn read_nack(reader: &mut Reader<'_, '_, '_>) -> NackInput {
+pub(super) fn read_nack(reader: &mut Reader<'_, '_, '_>) -> NackInput {
     let attempt = read_attempt(reader);
     let snooze = reader.typed("snooze", "true or false").unwrap_or(false);
     let delay_seconds = if snooze {
@@ -189,6 +165,99 @@ fn read_nack(reader: &mut Reader<'_, '_, '_>) -> NackInput {
         reader.invalid("reason", format!("must be at most {MAX_REASON_CHARS} characters, none of them NUL"));
     }
     NackInput { attempt, delay_seconds, reject, snooze, reason: reason.map(String::from) }
+}
+
+pub(super) fn to_nack(id: MessageId, input: NackInput, unreadable: Option<Unreadable>) -> Nack {
+    let NackInput { attempt: _, delay_seconds, reject, snooze, reason } = input;
+    let delay = delay_seconds.map(|seconds| Duration::from_secs(seconds.into()));
+    // A test message must end with its first attempt.
+    Nack { delay, reject, snooze: snooze && !id.is_test(), unreadable, reason: reason.map(Arc::from) }
+}
+
+/// A message that its consumer gives back.
+#[derive(Clone)]
+pub(super) struct Return {
+    pub(super) id: MessageId,
+    pub(super) attempt: u32,
+    /// `None` for a release.
+    pub(super) nack: Option<Nack>,
+}
+
+async fn return_one(hub: &Hub, change: &ChangeRequest, returned: Return) -> Result<LeaseView, Problem> {
+    return_all(hub, change, vec![returned]).await?.pop().ok_or_else(Problem::internal)?
+}
+
+/// Ends the caller's leases in one write. Returns a result for each, in order.
+pub(super) async fn return_all(
+    hub: &Hub,
+    change: &ChangeRequest,
+    returns: Vec<Return>,
+) -> Result<Vec<Result<LeaseView, Problem>>, Problem> {
+    if returns.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let deadline = hub.deadline();
+    let ids: Vec<_> = returns.iter().map(|returned| returned.id).collect();
+    let summaries = read_summaries(hub, &ids, Consistency::Linearizable, deadline).await?;
+    let own = |(id, found)| require_own(hub, &change.caller, found).map_err(|problem| problem.message_id(id));
+    let summaries: Vec<_> = ids.into_iter().zip(summaries).map(own).collect();
+
+    let audits = [("message.nack", true), ("message.release", false)].map(|(action, is_nack)| {
+        let messages = returns.iter().zip(&summaries).filter(|(one, _)| one.nack.is_some() == is_nack);
+        let messages = messages.filter_map(|(one, summary)| Some((one.id, &summary.as_ref().ok()?.target)));
+        ConsumerAudit::new(hub, change, action, messages)
+    });
+    for audit in &audits {
+        audit.asked().await;
+    }
+
+    let results = end_leases(hub, returns, summaries, deadline).await;
+    if results.as_ref().err().is_none_or(Problem::had_no_effect) {
+        for audit in audits {
+            audit.ended(|id| results.iter().flatten().flatten().any(|view| view.id == id)).await;
+        }
+    }
+    results
+}
+
+async fn end_leases(
+    hub: &Hub,
+    returns: Vec<Return>,
+    summaries: Vec<Result<Summary, Problem>>,
+    deadline: Instant,
+) -> Result<Vec<Result<LeaseView, Problem>>, Problem> {
+    let (mut leases, mut checks) = (Vec::new(), Vec::with_capacity(returns.len()));
+    let mut seen = HashSet::new();
+    for (Return { id, attempt, nack }, summary) in returns.into_iter().zip(summaries) {
+        if let Ok(summary) = &summary {
+            unlock_key(hub, id, summary, attempt, deadline).await?;
+        }
+        checks.push(summary.and_then(|summary| {
+            let lease = find_lease(id, &summary, attempt)?;
+            if !seen.insert(id) {
+                return Err(lease_lost(id, attempt));
+            }
+            leases.push(ReturnedLease { lease, summary, nack });
+            Ok((id, attempt))
+        }));
+    }
+
+    let outcomes = if leases.is_empty() {
+        Vec::new()
+    } else {
+        hub.store_call(deadline, hub.consumers.return_leases(leases, deadline)).await?
+    };
+    let mut outcomes = outcomes.into_iter();
+    let mut view = |(id, attempt)| match outcomes.next().ok_or_else(Problem::internal)? {
+        Some(SettleOutcome::RetryAt { at, .. }) => {
+            Ok(LeaseView { retry_at: Some(at), ..LeaseView::new(id, MessageStatus::Retrying) })
+        }
+        Some(SettleOutcome::Released) => Ok(LeaseView::new(id, MessageStatus::Pending)),
+        Some(_) => Ok(LeaseView::new(id, MessageStatus::DeadLetter)),
+        None => Err(lease_lost(id, attempt)),
+    };
+    Ok(checks.into_iter().map(|check| check.and_then(&mut view)).collect())
 }
 
 async fn read_own(hub: &Hub, caller: &Caller, id: MessageId, deadline: Instant) -> Result<Summary, Problem> {

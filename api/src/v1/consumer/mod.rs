@@ -6,6 +6,7 @@ mod check_backs;
 mod lease;
 mod receive;
 mod restored;
+mod results;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,6 +15,7 @@ use hub_core::access::Scope;
 use hub_core::id::MessageId;
 use hub_core::message::Summary;
 use hub_core::port::Consistency;
+use hub_types::consumer::{AckBatchItem, LeaseView};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -42,6 +44,13 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
 fn admit_call(caller: &Caller, params: Params) -> Result<(), Problem> {
     caller.require_any(&[Scope::MessagesReceive, Scope::MessagesAdmin])?;
     params.finish()
+}
+
+fn batch_item(outcome: &Result<LeaseView, Problem>) -> AckBatchItem {
+    match outcome {
+        Ok(view) => AckBatchItem::Stored(view.clone()),
+        Err(problem) => AckBatchItem::Refused(Box::new(problem.body(None, None))),
+    }
 }
 
 async fn read_summaries(

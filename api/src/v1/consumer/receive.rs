@@ -20,15 +20,17 @@ use hub_types::consumer::{ReceiveInput, ReceivedBatch, ReceivedMessage};
 use uuid::Uuid;
 
 use super::audit::ConsumerAudit;
-use super::{MAX_BODY_BYTES, admit_call};
+use super::results::{read_reports, store_reports};
+use super::{admit_call, batch_item};
 use crate::extract::{HalfClose, Params, read_optional_body, service_name};
 use crate::hub::Hub;
 use crate::json;
 use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
-use crate::problem::Problem;
+use crate::problem::{ItemProblems, Problem};
 use crate::v1::control::{ChangeRequest, submit};
 
-const MAX_MESSAGES: u32 = 100;
+const MAX_BODY_BYTES: usize = 4 << 20;
+const MAX_MESSAGES: u32 = 1_000;
 const DEFAULT_LEASE_SECONDS: u32 = 30;
 /// If a response is lost, its messages wait for this long.
 const MAX_LEASE_SECONDS: u32 = 300;
@@ -42,6 +44,9 @@ const EXPEDITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Leases due messages of a service with the mode `pull`. End each with `ack` or `nack`, or `extend` its
 /// lease. A lease that expires counts as a retry, and the message is due again. A paused service gets no
 /// messages. If the response is lost, call again: the messages return after their lease.
+///
+/// The same call can report the `results` of earlier messages. Each is stored or refused on its own, and a
+/// repeat changes none of them: a repeated nack or release gets 409 among the results.
 #[utoipa::path(
     post,
     path = "/api/v1/services/{name}/receive",
@@ -66,14 +71,21 @@ pub(super) async fn receive(
     let target = service_name(&name)?;
     change.caller.require_consumer(&target)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-    let ReceiveInput { max, lease_seconds, wait_seconds } =
-        json::read_valid(&body.bytes, |reader| ReceiveInput {
-            max: reader.number("max", 1, MAX_MESSAGES),
-            lease_seconds: reader.number("lease_seconds", 1, MAX_LEASE_SECONDS),
-            wait_seconds: reader.number("wait_seconds", 0, MAX_WAIT_SECONDS),
-        })?;
+    let (count, ahead, lease_seconds, wait_seconds, reports) = json::read_valid(&body.bytes, |reader| {
+        (
+            reader.number("max", 0, MAX_MESSAGES).unwrap_or(1),
+            reader.number("ahead", 0, MAX_MESSAGES).unwrap_or(0),
+            reader.number("lease_seconds", 1, MAX_LEASE_SECONDS).unwrap_or(DEFAULT_LEASE_SECONDS),
+            reader.number("wait_seconds", 0, MAX_WAIT_SECONDS).unwrap_or(0),
+            read_reports(reader),
+        )
+    })?;
     drop(body);
-    require_pull(&hub, &target).await?;
+
+    // A consumer must be able to finish its messages, even if its service no longer pulls.
+    if reports.is_empty() {
+        require_pull(&hub, &target).await?;
+    }
     if change
         .headers
         .get(CONSUMER_STARTED)
@@ -82,12 +94,15 @@ pub(super) async fn receive(
         expedite_nacked(&hub, &target).await;
     }
 
-    let long_poll = LongPoll::begin(&hub, &change.caller, half_close, wait_seconds.unwrap_or(0))?;
-    let count = max.unwrap_or(1);
-    let lease = Duration::from_secs(lease_seconds.unwrap_or(DEFAULT_LEASE_SECONDS).into());
+    let is_long_poll = wait_seconds > 0 && count > 0 && reports.is_empty();
+    let outcomes = store_reports(&hub, &change, reports).await?;
+
+    let long_poll =
+        LongPoll::begin(&hub, &change.caller, half_close, if is_long_poll { wait_seconds } else { 0 })?;
+    let lease = Duration::from_secs(lease_seconds.into());
     let timeout = hub.options.get().deadline;
-    let is_long_poll = wait_seconds > Some(0);
-    let receive = Receive { target, count, lease, timeout, is_long_poll, wait: Box::pin(long_poll.over()) };
+    let wait = Box::pin(long_poll.over());
+    let receive = Receive { target, count, ahead, lease, timeout, is_long_poll, wait };
     let leased = hub.consumers.receive(receive).await.map_err(receive_problem)?;
 
     let received = leased.iter().map(|one| (one.message.id, &one.message.target));
@@ -98,7 +113,10 @@ pub(super) async fn receive(
         tracing::error!(%error, "a stored message is not JSON");
         Problem::internal()
     })?;
-    Ok(long_poll.finish(Json(ReceivedBatch { messages }).into_response()))
+    let results = outcomes.iter().map(batch_item).collect();
+    let mut response = Json(ReceivedBatch { messages, results }).into_response();
+    response.extensions_mut().insert(ItemProblems(outcomes.into_iter().filter_map(Result::err).collect()));
+    Ok(long_poll.finish(response))
 }
 
 /// Brings retries forward for a consumer that has just started.

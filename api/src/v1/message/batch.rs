@@ -9,15 +9,17 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use futures::future::join_all;
 use hub_core::access::Scope;
 use hub_core::error::{FieldError, code};
+use hub_core::id::MessageId;
 use hub_core::message::{Draft, NewMessage};
 use hub_core::port::{AcceptMode, StoreError};
 use hub_types::message::{BatchInput, BatchItem, BatchView};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::batch_body::{split_json, split_lines};
+use super::batch_body::{Contexts, split_json, split_lines};
 use crate::extract::{Caller, MediaType, Params, idempotency_key, read_body};
 use crate::hub::Hub;
 use crate::json;
@@ -28,6 +30,8 @@ use crate::v1::admission::{
     AcceptOutcome, Admission, CommitScope, DryRun, RateLimitDecision, accept, attach_accepted,
     check_rate_limits, mark_replayed,
 };
+
+const PATH: &str = "/api/v1/messages/batch";
 
 /// The error for an atomic batch with messages of different transactions.
 const MIXED_TRANSACTIONS: &str = "must belong to the same transaction, all or none of them, to be atomic";
@@ -43,6 +47,8 @@ const MIXED_TRANSACTIONS: &str = "must belong to the same transaction, all or no
 /// message `i` has the key `{key}#{i}`, unless it brings its own.
 ///
 /// A batch in which any message has an `ordering_key` is always atomic, and the order of its list counts.
+///
+/// None of this holds with `independent=true`, which treats each message as if it came in a request of its own.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/batch",
@@ -50,6 +56,7 @@ const MIXED_TRANSACTIONS: &str = "must belong to the same transaction, all or no
     tag = "messages",
     params(
         ("atomic" = Option<bool>, Query, description = "`true`: all or none; the whole request has at most 4 MiB. `false`: the answer is 200 even if messages are refused."),
+        ("independent" = Option<bool>, Query, description = "The messages have nothing in common but the request, as when an SDK merges sends. Each is shed, rate-limited and refused by itself, their order does not count, and only `contexts` gives them a key, a trace or a correlation id. The answer is 200 even if messages are refused. Not with `atomic` or `dry_run`."),
         ("allow_unregistered" = Option<bool>, Query, description = "Accept messages for unregistered targets; they wait until the target registers."),
         ("hold" = Option<bool>, Query, description = "Hold each message until its sender confirms or discards it. Each needs `check`."),
         ("dry_run" = Option<bool>, Query, description = "Check the messages, but store nothing. If the hub would refuse any, the answer is 422 with `results`. They count under the rate limits."),
@@ -64,7 +71,7 @@ const MIXED_TRANSACTIONS: &str = "must belong to the same transaction, all or no
     ),
     responses((
         status = 200,
-        description = "The result for each message, in the order of the request. Only with `atomic=false` or `contexts` can one be a problem.",
+        description = "The result for each message, in the order of the request. Only with `atomic=false`, `independent` or `contexts` can one be a problem.",
         body = BatchView,
         headers(
             ("Idempotent-Replayed" = Option<String>, description = "`true` when an earlier request with the same key had sent them all."),
@@ -93,6 +100,10 @@ pub(super) async fn send_batch(
     let allow_unregistered = params.flag("allow_unregistered");
     let scope = if params.flag("hold") { CommitScope::Hold } else { CommitScope::Immediate };
     let is_dry_run = params.flag("dry_run");
+    let is_independent = params.flag("independent");
+    if is_independent && (atomic || is_dry_run) {
+        params.invalid("independent cannot be combined with atomic or dry_run");
+    }
     params.finish()?;
     if waits {
         let detail =
@@ -100,7 +111,9 @@ pub(super) async fn send_batch(
         return Err(Problem::fields(vec![FieldError::invalid("/messages", detail)]));
     }
     let key = idempotency_key(&headers)?;
-    hub.shed(ShedClass::Batch)?;
+    if !is_independent {
+        hub.shed(ShedClass::Batch)?;
+    }
     let options = hub.options.get();
     let max_body_bytes = if atomic { options.max_atomic_bytes } else { options.max_batch_bytes };
     let body = read_body(&hub, &headers, body, max_body_bytes, true).await?;
@@ -109,6 +122,23 @@ pub(super) async fn send_batch(
         MediaType::Json => split_json(text, options.max_batch_messages)?,
         MediaType::Ndjson => (split_lines(text, options.max_batch_messages)?, Vec::new()),
     };
+
+    let deadline = hub.deadline();
+    let admission = Admission {
+        hub: &hub,
+        caller: &caller,
+        trace: &trace,
+        scope,
+        allow_unregistered,
+        waits: false,
+        now: hub.clock.now(),
+        deadline,
+    };
+    if is_independent {
+        return send_independent(admission, &items, contexts).await;
+    }
+    let contexts: Vec<_> =
+        contexts.into_iter().collect::<Result<_, _>>().map_err(|error| Problem::fields(vec![error]))?;
 
     if !atomic && items.iter().any(|item| has_ordering_key(item)) {
         // Otherwise, the batch could be written in parallel parts, and a message could overtake one that was
@@ -124,17 +154,6 @@ pub(super) async fn send_batch(
     }
 
     // Check each message. An atomic batch must be valid as a whole.
-    let deadline = hub.deadline();
-    let admission = Admission {
-        hub: &hub,
-        caller: &caller,
-        trace: &trace,
-        scope,
-        allow_unregistered,
-        waits: false,
-        now: hub.clock.now(),
-        deadline,
-    };
     let mut admitted = admission.admit_all(&items, &contexts, key.as_deref()).await;
     if atomic {
         if admitted.iter().any(Result::is_err) {
@@ -169,7 +188,42 @@ pub(super) async fn send_batch(
         if !reads_each_result && outcomes.iter().any(Result::is_err) {
             return Err(incomplete_batch(&outcomes));
         }
-        Ok(batch_response(outcomes))
+        Ok(batch_response(outcomes, batch_item))
+    }))
+}
+
+/// Applies to each message what [`send`](super::send::send) does to its one, and stores them in one write.
+async fn send_independent(
+    admission: Admission<'_>,
+    items: &[&str],
+    contexts: Contexts,
+) -> Result<Response, Problem> {
+    let Admission { hub, caller, deadline, .. } = admission;
+    let trace = Trace { parent: None, correlation_id: None, ..admission.trace.clone() };
+    let admission = Admission { trace: &trace, ..admission };
+
+    let valid: Vec<_> = contexts.iter().map(|context| context.clone().unwrap_or_default()).collect();
+    let mut admitted = admission.admit_all(items, &valid, None).await;
+    for (item, context) in admitted.iter_mut().zip(contexts) {
+        if let Err(error) = context {
+            *item = Err(Problem::fields(vec![error]));
+        }
+    }
+
+    let limited = admitted.into_iter().map(|item| async move {
+        let message = item?;
+        hub.shed(ShedClass::of(message.priority))?;
+        check_rate_limits(hub, caller, std::iter::once(&message.target), true).await?;
+        Ok(message)
+    });
+    let mut outcomes = accept_each(hub, join_all(limited).await, deadline).await?;
+
+    attribute_all(&admission, items, &mut outcomes);
+    count_outcomes(hub, &outcomes);
+    Ok(batch_response(outcomes, |outcome| match outcome {
+        // Each problem goes to another caller, who needs its cure.
+        Err(problem) => BatchItem::Refused(Box::new(problem.body(Some(&trace.id), Some(PATH)))),
+        accepted => batch_item(accepted),
     }))
 }
 
@@ -235,8 +289,7 @@ async fn accept_each(
     admitted: Vec<Result<NewMessage, Problem>>,
     deadline: Instant,
 ) -> Result<Vec<AcceptOutcome>, Problem> {
-    let ids: Vec<Option<String>> =
-        admitted.iter().map(|item| item.as_ref().ok().map(|message| message.id.to_string())).collect();
+    let ids = admitted.iter().map(|item| item.as_ref().ok().map(|message| message.id)).collect();
     let mut slots = Vec::with_capacity(admitted.len());
     let mut messages = Vec::with_capacity(admitted.len());
     for item in admitted {
@@ -260,7 +313,7 @@ async fn accept_all(
     if messages.is_empty() {
         return Ok(Vec::new());
     }
-    let ids = messages.iter().map(|message| Some(message.id.to_string())).collect();
+    let ids = messages.iter().map(|message| Some(message.id)).collect();
     let outcomes = store_messages(hub, messages, AcceptMode::Atomic, deadline, ids).await?;
     let mut problems = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
     // Whether they were stored is unknown, so the batch cannot be called refused.
@@ -277,7 +330,7 @@ async fn store_messages(
     messages: Vec<NewMessage>,
     mode: AcceptMode,
     deadline: Instant,
-    ids: Vec<Option<String>>,
+    ids: Vec<Option<MessageId>>,
 ) -> Result<Vec<AcceptOutcome>, Problem> {
     let count = messages.len();
     let transactions: Vec<_> = messages.iter().map(NewMessage::transaction).collect();
@@ -291,7 +344,9 @@ async fn store_messages(
             attach_accepted(hub, &transactions, &mut outcomes, deadline).await;
             Ok(outcomes)
         }
-        Err(error @ StoreError::Unknown(_)) => Err(Problem::from(error).message_ids(ids)),
+        Err(error @ StoreError::Unknown(_)) => {
+            Err(Problem::from(error).message_ids(ids.iter().map(|id| id.map(|id| id.to_string())).collect()))
+        }
         Err(error) => Err(error.into()),
     }
 }
@@ -358,8 +413,8 @@ fn count_outcomes(hub: &Hub, outcomes: &[AcceptOutcome]) {
     hub.metrics.refused.inc_by((outcomes.len() - accepted) as u64);
 }
 
-fn batch_response(outcomes: Vec<AcceptOutcome>) -> Response {
-    let results = outcomes.iter().map(batch_item).collect();
+fn batch_response(outcomes: Vec<AcceptOutcome>, item: impl Fn(&AcceptOutcome) -> BatchItem) -> Response {
+    let results = outcomes.iter().map(item).collect();
     let Ok(bytes) = serde_json::to_vec(&BatchView { results }) else {
         return Problem::internal().into_response();
     };

@@ -10,8 +10,11 @@ use serde_json::value::RawValue;
 use crate::json::{self, Path, Reader, Shape};
 use crate::problem::Problem;
 
+/// The context of each message, or what is wrong with it.
+pub(super) type Contexts = Vec<Result<MessageContext, FieldError>>;
+
 /// Splits a JSON body `{"messages": [...], "contexts": [...]}`, or the array of messages alone.
-pub(super) fn split_json(text: &str, max: usize) -> Result<(Vec<&str>, Vec<MessageContext>), Problem> {
+pub(super) fn split_json(text: &str, max: usize) -> Result<(Vec<&str>, Contexts), Problem> {
     let is_array = text.trim_ascii_start().starts_with('[');
     let mut list = MessageList { items: Vec::new(), max };
     let mut parser = serde_json::Deserializer::from_str(text);
@@ -36,8 +39,8 @@ pub(super) fn split_json(text: &str, max: usize) -> Result<(Vec<&str>, Vec<Messa
         _ => {}
     }
 
-    let contexts = reader.array("contexts", max, |item, path, errors| {
-        parse_context(item).map_err(|detail| FieldError::invalid(path.pointer(), detail).add_to(errors)).ok()
+    let contexts = reader.array("contexts", max, |item, path, _| {
+        Some(parse_context(item).map_err(|detail| FieldError::invalid(path.pointer(), detail)))
     });
     if reader.has_no_errors() && contexts.as_ref().is_some_and(|contexts| contexts.len() != items.len()) {
         reader.invalid("contexts", "must have one item for each message");
@@ -126,6 +129,15 @@ mod tests {
     }
 
     #[test]
+    fn each_context_is_valid_or_not_by_itself() {
+        let body = r#"{"messages":[1,2,3],"contexts":[{"key":"a"},{},{"idempotency_key":""}]}"#;
+        let (_, contexts) = split_json(body, 3).unwrap();
+
+        let pointers: Vec<_> = contexts.into_iter().map(|one| one.err().map(|error| error.pointer)).collect();
+        assert_eq!(pointers, [Some("/contexts/0".to_owned()), None, Some("/contexts/2".to_owned())]);
+    }
+
+    #[test]
     fn too_many_and_other_shapes() {
         for body in [
             r#"{"messages":[1,2,3]}"#,
@@ -133,8 +145,6 @@ mod tests {
             r#"{"messages":[1],"x":1}"#,
             r#"{"messages":[1],"messages":[2]}"#,
             r#"{"messages":[1,2],"contexts":[{}]}"#,
-            r#"{"messages":[1],"contexts":[{"key":"a"}]}"#,
-            r#"{"messages":[1],"contexts":[{"idempotency_key":""}]}"#,
             "{}",
             "[1,2,3]",
             "null",

@@ -19,8 +19,8 @@ pub(super) enum Command {
         /// The service.
         #[arg(add = ArgValueCompleter::new(completers::services))]
         service: ServiceName,
-        /// Most messages, up to 100 [default: 1].
-        #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100), value_name = "N")]
+        /// Most messages, up to 1,000 [default: 1].
+        #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000), value_name = "N")]
         max: Option<u32>,
         /// How long no other consumer gets them, up to 5m [default: 30s].
         #[arg(long, value_parser = seconds_between(1, 300), value_name = "DURATION")]
@@ -92,7 +92,8 @@ const LEASE: &[Column<LeaseView>] = &[
 pub(super) async fn run(client: &Client, output: Output, command: Command) -> Result<(), Failure> {
     let response = match command {
         Command::Receive { service, max, lease, wait } => {
-            let input = ReceiveInput { max, lease_seconds: lease, wait_seconds: wait };
+            let input =
+                ReceiveInput { max, lease_seconds: lease, wait_seconds: wait, ..ReceiveInput::default() };
             let call = post(&format!("services/{service}/receive"), &input)?;
             let response = client.send(if wait.is_some() { call.long() } else { call }).await?;
             return output.page(&response.body, RECEIVED);

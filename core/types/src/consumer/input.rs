@@ -6,23 +6,82 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_with::skip_serializing_none;
 
+use crate::enums::{ResultAction, UnreadablePart};
 use crate::id::MessageId;
 
 /// How many messages to receive, and for how long.
 #[skip_serializing_none]
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"max": 10, "lease_seconds": 60, "wait_seconds": 0})))]
 pub struct ReceiveInput {
-    /// Most messages; default 1. A response has at most 16 MiB of content and metadata.
-    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 100))]
+    /// Most messages that you start at once; default 1. A response has at most 16 MiB of content and metadata.
+    #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 1000))]
     pub max: Option<u32>,
+    /// Most further messages, which may wait for a moment until a handler is free; default 0. They follow the
+    /// first `max`, and the hub gives only such as can afford to lose a retry in your crash.
+    #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 1000))]
+    pub ahead: Option<u32>,
     /// How long no other consumer gets them; default 30. `extend` gives more time.
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 300))]
     pub lease_seconds: Option<u32>,
-    /// How long to wait for the first message; default 0.
+    /// How long to wait for the first message; default 0. A call with `results`, or with `max` 0, never waits.
     #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 60))]
     pub wait_seconds: Option<u32>,
+    /// What became of earlier messages. The hub stores these first, and then does not wait.
+    #[cfg_attr(feature = "openapi", schema(max_items = 1000))]
+    pub results: Option<Vec<ResultInput>>,
+}
+
+/// An ack, a nack or a release. It has only the fields of its action, which mean what they do in that call.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ResultInput {
+    /// The message.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
+    pub id: MessageId,
+    /// The `attempt` of the message as you received it.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1))]
+    pub attempt: u32,
+    /// What to do with it.
+    pub action: ResultAction,
+    /// For an ack: any JSON of at most 64 KiB.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<Value>))]
+    pub reply: Option<Box<RawValue>>,
+    /// For an ack: the work has a result that cannot be sent.
+    pub reply_dropped: Option<bool>,
+    /// For a nack: the time until the retry.
+    #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 43_200))]
+    pub delay_seconds: Option<u32>,
+    /// For a nack: no retry can succeed.
+    pub reject: Option<bool>,
+    /// For a nack: the delay uses no retry.
+    pub snooze: Option<bool>,
+    /// For a nack: what went wrong.
+    #[cfg_attr(feature = "openapi", schema(max_length = 1024))]
+    pub reason: Option<String>,
+    /// For a nack: what the header `Hub-Unreadable` says.
+    pub unreadable: Option<UnreadablePart>,
+}
+
+impl ResultInput {
+    /// A result without the optional fields.
+    #[must_use]
+    pub const fn new(id: MessageId, attempt: u32, action: ResultAction) -> Self {
+        Self {
+            id,
+            attempt,
+            action,
+            reply: None,
+            reply_dropped: None,
+            delay_seconds: None,
+            reject: None,
+            snooze: None,
+            reason: None,
+            unreadable: None,
+        }
+    }
 }
 
 /// The result of the work on a message.

@@ -20,6 +20,9 @@ use crate::time::Timestamp;
 pub struct ReceivedBatch<'a> {
     /// Empty if no message became due in time.
     pub messages: Vec<ReceivedMessage<'a>>,
+    /// One for each of the request's `results`, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub results: Vec<AckBatchItem>,
 }
 
 /// A message under a lease: the body that a push would send, with the end of the lease.
@@ -74,7 +77,7 @@ pub struct ReceivedMessage<'a> {
     pub lease_until: Timestamp,
 }
 
-/// A message after an ack, a nack or an extension of its lease.
+/// A message after an ack, a nack, a release or an extension of its lease.
 #[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -82,7 +85,8 @@ pub struct LeaseView {
     /// Its id.
     #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
     pub id: MessageId,
-    /// `delivered` after an ack, `retrying` or `dead_letter` after a nack, `delivering` after an extension.
+    /// `delivered` after an ack, `retrying` or `dead_letter` after a nack, `pending` after a release, and
+    /// `delivering` after an extension.
     #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::MessageStatus))]
     pub status: MessageStatus,
     /// When the retry is due.
@@ -134,13 +138,13 @@ pub struct AckBatchView {
     pub results: Vec<AckBatchItem>,
 }
 
-/// The result for one message of a batch of acks: delivered, or its problem.
+/// What became of one ack, nack or release among several: the message after it, or its problem.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(untagged)]
 pub enum AckBatchItem {
-    /// The message is delivered.
-    Delivered(LeaseView),
-    /// The ack was refused.
+    /// It is stored.
+    Stored(LeaseView),
+    /// It was refused.
     Refused(Box<Problem>),
 }

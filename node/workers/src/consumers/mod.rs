@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::control::{Command, Reply};
 use hub_core::delivery::{
-    Ack, ConsumerLease, Nack, RetryPolicy, SettleOutcome, Settlement, retry_before_expiry,
+    Ack, Ahead, Nack, RetryPolicy, SettleOutcome, Settlement, may_wait, retry_before_expiry,
 };
 use hub_core::id::{RequestId, ServiceName};
 use hub_core::message::{AttemptOutcome, DeadReason, Flow, Summary};
 use hub_core::port::{
     AckOutcome, Claimed, Clock, ConsumerQueue, Consumers, IdSource, Receive, Replicator, RetryScope,
-    StoreError, Submitted, Take,
+    ReturnedLease, StoreError, Submitted, Take,
 };
 use hub_core::registry::{DeliveryMode, Service};
 use hub_core::reloadable::Reloadable;
@@ -39,6 +39,8 @@ use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// Most bytes of content and metadata that one call receives.
 const MAX_RECEIVED_BYTES: u64 = 16 << 20;
+/// A response has messages ahead only up to this size, which bounds the memory of its consumer.
+const MAX_AHEAD_BYTES: u64 = 2 << 20;
 /// How often to look for messages whose last lease has expired, and for how many of each service.
 const EXHAUSTED_SCAN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_EXHAUSTED_PER_SCAN: u32 = 100;
@@ -103,6 +105,13 @@ impl ConsumerManager {
 
     fn allowed_retries(&self, policy: &RetryPolicy, of_message: Option<u8>) -> u32 {
         policy.allowed_retries(of_message, *self.ports.max_retries.get())
+    }
+
+    /// A message that waits in a consumer needs a retry to lose, and would count under its tenant's limit.
+    fn allowed_ahead(&self, service: &Service, count: u32) -> Ahead {
+        let is_allowed =
+            self.allowed_retries(&service.retry, None) > 0 && service.delivery.tenant_concurrency.is_none();
+        if is_allowed { Ahead { count, max_bytes: MAX_AHEAD_BYTES } } else { Ahead::default() }
     }
 
     /// Leases what is due now. Messages whose expired leases have used up their retries become dead letters.
@@ -183,10 +192,8 @@ impl ConsumerManager {
             let Some(service) = self.receiving_service(&target) else { continue };
             let deadline = clock.instant() + EXHAUSTED_SCAN_INTERVAL;
             let take = Take {
-                target,
-                count: MAX_EXHAUSTED_PER_SCAN,
                 max_bytes: MAX_RECEIVED_BYTES,
-                lease: EXHAUSTED_SCAN_INTERVAL,
+                ..Take::new(target, MAX_EXHAUSTED_PER_SCAN, EXHAUSTED_SCAN_INTERVAL)
             };
             let taken =
                 queue.take_exhausted(take, self.allowed_retries(&service.retry, None), deadline).await?;
@@ -232,6 +239,56 @@ impl ConsumerManager {
         }
     }
 
+    fn settlement(
+        &self,
+        ReturnedLease { lease, summary, nack }: &ReturnedLease,
+        now: Timestamp,
+    ) -> Settlement {
+        let Some(nack) = nack else { return lease.release(now) };
+        let Ports { control_state, ids, .. } = &self.ports;
+        let state = control_state.borrow();
+        let policy =
+            state.services.get(&summary.target).map(|service| service.retry.clone()).unwrap_or_default();
+        let max_retries = self.allowed_retries(&policy, summary.max_retries);
+
+        let mut settlement =
+            lease.nack(nack.clone(), &policy, max_retries, now, |bound| ids.random_below(bound));
+        if let SettleOutcome::RetryAt { at, .. } = &mut settlement.outcome {
+            if !nack.sets_delay() {
+                *at = retry_before_expiry(*at, summary.created_at, summary.expires_at, now);
+            }
+            *at = now.plus(state.jobs.min_backoff(&summary.target, summary.created_at)).max(*at);
+        }
+        settlement
+    }
+
+    /// Counts a nack that is stored.
+    fn record_nack(&self, summary: &Summary, nack: &Nack, settlement: &Settlement, now: Timestamp) {
+        let (target, metrics) = (&summary.target, &self.ports.metrics);
+        // A snooze is no failure, neither for the statistics nor for the detection of recoveries.
+        if nack.is_snooze() {
+            metrics.count_snooze(target);
+            return;
+        }
+        if let Some(attempt) = &settlement.attempt {
+            self.count_attempt(summary, attempt.outcome, now);
+        }
+
+        // A rejection is about the message, and says nothing about the service.
+        if settlement.outcome != SettleOutcome::Dead(DeadReason::Rejected) {
+            let is_first = summary.attempt == 1 && !nack.sets_delay();
+            self.recoveries
+                .lock()
+                .record(target, if is_first { Outcome::FirstNack } else { Outcome::OtherNack });
+        }
+
+        if let SettleOutcome::Dead(reason) = settlement.outcome {
+            self.log_dead_letter(target, reason, settlement.error.clone());
+        } else if summary.has_ordering_key {
+            metrics.key_blocked(target);
+        }
+    }
+
     fn count_attempt(&self, summary: &Summary, outcome: AttemptOutcome, now: Timestamp) {
         self.ports.metrics.count_attempt(&summary.target, outcome);
         let flow = Flow::new(&summary.sender, &summary.target, summary.extras.as_deref());
@@ -251,25 +308,39 @@ impl ConsumerManager {
 #[async_trait]
 impl Consumers for ConsumerManager {
     async fn receive(&self, receive: Receive<'_>) -> Result<Vec<Claimed>, StoreError> {
-        let Receive { target, count, lease, timeout, is_long_poll, mut wait } = receive;
-        let take = Take { target, count, max_bytes: MAX_RECEIVED_BYTES, lease };
-        let consumer = self.waiting.register(&take.target);
+        let Receive { target, count, ahead, lease, timeout, is_long_poll, mut wait } = receive;
+        let consumer = self.waiting.register(&target);
         let clock = &self.ports.clock;
 
         let mut should_take = !is_long_poll || consumer.should_take(clock.instant());
         loop {
-            self.ports.stats.note_poll(&take.target);
-            if should_take && let Some(service) = self.receiving_service(&take.target) {
-                let taken = self.take(&service, &take, clock.instant() + timeout).await;
-                consumer.on_taken(taken.as_ref().is_ok_and(Vec::is_empty), clock.instant());
+            self.ports.stats.note_poll(&target);
+            if should_take && let Some(service) = self.receiving_service(&target) {
+                let ahead = self.allowed_ahead(&service, ahead);
+                let take =
+                    Take { target: target.clone(), count, ahead, max_bytes: MAX_RECEIVED_BYTES, lease };
+                if take.total() == 0 {
+                    return Ok(Vec::new());
+                }
 
-                let leased = taken?;
+                let taken = self.take(&service, &take, clock.instant() + timeout).await;
+                // A take only of messages ahead may find none although others are due.
+                if count > 0 {
+                    consumer.on_taken(taken.as_ref().is_ok_and(Vec::is_empty), clock.instant());
+                }
+
+                let mut leased = taken?;
                 if leased.len() >= count as usize {
                     // More may be due.
-                    self.waiting.on_due(&take.target);
+                    self.waiting.on_due(&target);
+                }
+                if leased.len() > count as usize {
+                    leased.sort_by_key(|Claimed { retry_count, message, .. }| {
+                        may_wait(*retry_count, message.max_retries, message.extras.as_deref())
+                    });
                 }
                 if !leased.is_empty() {
-                    self.ports.metrics.pulled(&take.target, leased.len());
+                    self.ports.metrics.pulled(&target, leased.len());
                     return Ok(leased);
                 }
             }
@@ -297,58 +368,23 @@ impl Consumers for ConsumerManager {
         Ok(outcomes)
     }
 
-    async fn nack(
+    async fn return_leases(
         &self,
-        lease: ConsumerLease,
-        summary: &Summary,
-        nack: Nack,
+        leases: Vec<ReturnedLease>,
         deadline: Instant,
-    ) -> Result<Option<SettleOutcome>, StoreError> {
-        let Ports { queue, control_state, clock, ids, metrics, .. } = &self.ports;
-        let target = &summary.target;
-        let policy = control_state
-            .borrow()
-            .services
-            .get(target)
-            .map(|service| service.retry.clone())
-            .unwrap_or_default();
-        let max_retries = self.allowed_retries(&policy, summary.max_retries);
-        let now = clock.now();
-        let (sets_delay, is_snooze) = (nack.sets_delay(), nack.is_snooze());
-        let mut settlement = lease.nack(nack, &policy, max_retries, now, |bound| ids.random_below(bound));
-        if let SettleOutcome::RetryAt { at, .. } = &mut settlement.outcome {
-            if !sets_delay {
-                *at = retry_before_expiry(*at, summary.created_at, summary.expires_at, now);
+    ) -> Result<Vec<Option<SettleOutcome>>, StoreError> {
+        let now = self.ports.clock.now();
+        let settlements: Vec<_> = leases.iter().map(|returned| self.settlement(returned, now)).collect();
+        let settled = self.ports.queue.settle_leases(settlements.clone(), deadline).await?;
+
+        let mut outcomes = Vec::with_capacity(leases.len());
+        for ((returned, settlement), is_settled) in leases.iter().zip(settlements).zip(settled) {
+            if is_settled && let Some(nack) = &returned.nack {
+                self.record_nack(&returned.summary, nack, &settlement, now);
             }
-            *at = now.plus(control_state.borrow().jobs.min_backoff(target, summary.created_at)).max(*at);
+            outcomes.push(is_settled.then_some(settlement.outcome));
         }
-        if queue.settle_leases(vec![settlement.clone()], deadline).await? != [true] {
-            return Ok(None);
-        }
-
-        // A snooze is no failure, neither for the statistics nor for the detection of recoveries.
-        if is_snooze {
-            metrics.count_snooze(target);
-            return Ok(Some(settlement.outcome));
-        }
-        if let Some(attempt) = &settlement.attempt {
-            self.count_attempt(summary, attempt.outcome, now);
-        }
-
-        // A rejection is about the message, and says nothing about the service.
-        if settlement.outcome != SettleOutcome::Dead(DeadReason::Rejected) {
-            let is_first = summary.attempt == 1 && !sets_delay;
-            self.recoveries
-                .lock()
-                .record(target, if is_first { Outcome::FirstNack } else { Outcome::OtherNack });
-        }
-
-        if let SettleOutcome::Dead(reason) = settlement.outcome {
-            self.log_dead_letter(target, reason, settlement.error);
-        } else if summary.has_ordering_key {
-            metrics.key_blocked(target);
-        }
-        Ok(Some(settlement.outcome))
+        Ok(outcomes)
     }
 }
 

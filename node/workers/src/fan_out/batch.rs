@@ -60,12 +60,8 @@ impl BatchRunner<'_> {
         }
 
         let started_at = clock.now();
-        let take = Take {
-            target: topic.clone(),
-            count: MAX_PUBLICATIONS,
-            max_bytes: MAX_PUBLICATION_BYTES,
-            lease: LEASE,
-        };
+        let take =
+            Take { max_bytes: MAX_PUBLICATION_BYTES, ..Take::new(topic.clone(), MAX_PUBLICATIONS, LEASE) };
         let leased = queue.take(take, self.deadline()).await?;
         if leased.is_empty() {
             return Ok(false);

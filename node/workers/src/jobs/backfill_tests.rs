@@ -160,7 +160,7 @@ impl Hub {
     /// Takes and acks copies until it has had `last`.
     async fn receive_until(&self, service: &str, last: u32) -> Vec<u32> {
         let store = &self.embedded.store;
-        let take = Take { target: name(service), count: 1, max_bytes: u64::MAX, lease: TIMEOUT };
+        let take = Take::new(name(service), 1, TIMEOUT);
 
         let mut numbers = Vec::new();
         while numbers.last() != Some(&last) {
@@ -290,7 +290,7 @@ async fn a_backfill_waits_for_a_fan_out_that_began_before_the_subscription() {
     with_hub(BacklogLimits::NONE, async |hub| {
         let (store, now) = (&hub.embedded.store, hub.embedded.clock.now());
         hub.embedded.accept(hub.event(0)).await;
-        let take = Take { target: name(TOPIC), count: 1, max_bytes: u64::MAX, lease: TIMEOUT };
+        let take = Take::new(name(TOPIC), 1, TIMEOUT);
         let taken = store.take(take, hub.embedded.deadline()).await.unwrap().remove(0);
         let before = hub.control.state.borrow().clone();
 

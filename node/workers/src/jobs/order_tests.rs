@@ -33,7 +33,7 @@ fn update(embedded: &EmbeddedStore, number: u32) -> NewMessage {
 
 /// Settles messages until none is due, and returns them in that order.
 async fn drain(embedded: &EmbeddedStore, outcome: SettleOutcome) -> Vec<Message> {
-    let take = Take { target: "ledger".parse().unwrap(), count: 1, max_bytes: u64::MAX, lease: TIMEOUT };
+    let take = Take::new("ledger".parse().unwrap(), 1, TIMEOUT);
     let mut messages = Vec::new();
     while let Some(taken) = embedded.store.take(take.clone(), embedded.deadline()).await.unwrap().pop() {
         let settlement = Settlement::without_attempt(taken.claim, outcome.clone());

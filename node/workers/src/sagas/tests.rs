@@ -99,7 +99,7 @@ impl Fixture {
     }
 
     async fn receive(&self, expected: &str) -> Claimed {
-        let take = Take { target: "stock".parse().unwrap(), count: 1, max_bytes: u64::MAX, lease: LEASE };
+        let take = Take::new("stock".parse().unwrap(), 1, LEASE);
         let leased =
             eventually(async || self.store().take(take.clone(), self.deadline()).await.unwrap().pop()).await;
         assert_eq!(&*leased.message.message_type, expected);
@@ -356,7 +356,7 @@ async fn the_end_messages_of_a_key_arrive_one_at_a_time_in_the_order_of_their_sa
     eventually(async || (ends().await == 2).then_some(())).await;
 
     for status in ["compensated", "completed"] {
-        let take = Take { target: shop(), count: 2, max_bytes: u64::MAX, lease: LEASE };
+        let take = Take::new(shop(), 2, LEASE);
         let leased = fixture.store().take(take, fixture.deadline()).await.unwrap();
         let [end] = leased.as_slice() else { panic!("{leased:?}") };
         assert!(end.message.content.contains(&format!(r#""status":"{status}""#)), "{end:?}");

@@ -1,11 +1,11 @@
 //! The life of a claim: granted, then settled or expired.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::delivery::{Claim, SettleOutcome, Settlement, Snooze};
+use hub_core::delivery::{AheadLimit, Claim, SettleOutcome, Settlement, Snooze};
 use hub_core::fairness::{FlowCounts, FlowRules, HeldBack, Plan, Share, ShareResult};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Attempt, Status, Transition, priority_ranges};
@@ -40,6 +40,8 @@ struct ClaimProgress {
     bytes: u64,
     /// A size that they must not exceed. The first message always fits.
     byte_budget: u64,
+    /// For a take that asks for messages ahead.
+    ahead: Option<AheadLimit>,
 }
 
 impl ClaimProgress {
@@ -59,6 +61,7 @@ impl ClaimProgress {
             granted: Vec::new(),
             bytes: 0,
             byte_budget,
+            ahead: None,
         }
     }
 }
@@ -71,7 +74,7 @@ struct TargetClaim<'a> {
     left: u32,
     /// It claims no more once the command has reached this size.
     enough_bytes: u64,
-    /// Whether a limit on bytes has ended it.
+    /// Whether a limit on bytes, or on messages ahead, has ended it.
     is_cut: bool,
 }
 
@@ -142,8 +145,9 @@ impl Applier<'_> {
         let term = tag.map_or(0, TakeTag::get);
         let mut progress =
             ClaimProgress::new(request, NodeId::CONSUMER, term, aging_interval, take.max_bytes);
-        self.claim_for_target(&FreeSlots::new(take.target, take.count, take.lease), plan, &mut progress)
-            .await?;
+        progress.ahead = take.ahead_limit();
+        let count = take.total();
+        self.claim_for_target(&FreeSlots::new(take.target, count, take.lease), plan, &mut progress).await?;
         Ok(progress.granted)
     }
 
@@ -341,11 +345,19 @@ impl Applier<'_> {
 
         while count < most && !claim.is_cut {
             let before = progress.end_budget;
-            for next in self.scanner().waiting(queue, due, most - count).await? {
+            let heads = self.scanner().waiting(queue, due, most - count).await?;
+            let urgent =
+                if progress.ahead.is_some() { self.urgent_messages(&heads).await? } else { HashSet::new() };
+
+            for next in heads {
                 let bytes = self.set.delivery(next.id).map_or(0, |delivery| delivery.bytes);
                 let fits = bytes <= progress.byte_budget.saturating_sub(progress.bytes)
                     || progress.granted.is_empty();
-                if !fits || progress.bytes >= claim.enough_bytes {
+                let may_wait = !urgent.contains(&next.id);
+                if !fits
+                    || progress.bytes >= claim.enough_bytes
+                    || progress.ahead.as_mut().is_some_and(|ahead| !ahead.try_add(bytes, may_wait))
+                {
                     claim.is_cut = true;
                     break;
                 }

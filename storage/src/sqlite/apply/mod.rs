@@ -2,6 +2,7 @@
 //! The changes stay in the [`WorkingSet`] until they are written in bulk.
 
 mod ack;
+mod ahead;
 mod applier;
 mod backfill;
 mod claim;

@@ -10,7 +10,7 @@ use hub_core::audit::Record;
 use hub_core::backlog::BacklogLimits;
 use hub_core::codec::{CodecError, decode_body};
 use hub_core::control::ArchiveRow;
-use hub_core::delivery::{Ack, Claim, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, Ahead, Claim, SettleOutcome, Settlement};
 use hub_core::fairness::{FlowKey, Plan, Share};
 use hub_core::id::{InstanceId, MessageId, NodeId, ServiceName};
 use hub_core::message::{
@@ -826,16 +826,26 @@ impl<'a> TakeV1<&'a str> {
 }
 
 impl TakeV1<Text> {
-    fn into_command(self, plan: Option<Plan>, tag: Option<TakeTag>) -> Result<Command, CodecError> {
+    fn into_command(
+        self,
+        plan: Option<Plan>,
+        tag: Option<TakeTag>,
+        ahead: Ahead,
+    ) -> Result<Command, CodecError> {
         let Self { target, count, max_bytes, lease_ms, lift_ms } = self;
-        let take =
-            Take { target: service(&target)?, count, max_bytes, lease: Duration::from_millis(lease_ms) };
+        let take = Take {
+            target: service(&target)?,
+            count,
+            ahead,
+            max_bytes,
+            lease: Duration::from_millis(lease_ms),
+        };
         Ok(Command::Take { take, aging_interval: Duration::from_millis(lift_ms), plan, tag })
     }
 }
 
 pub(super) fn decode_take(bytes: &[u8]) -> Result<Command, CodecError> {
-    decode_body::<TakeV1<Text>>(bytes)?.into_command(None, None)
+    decode_body::<TakeV1<Text>>(bytes)?.into_command(None, None, Ahead::default())
 }
 
 /// The version that added a plan.
@@ -853,26 +863,36 @@ impl<'a> TakeV2<&'a str> {
 
 pub(super) fn decode_take_v2(bytes: &[u8]) -> Result<Command, CodecError> {
     let TakeV2 { take, plan } = decode_body::<TakeV2<Text>>(bytes)?;
-    take.into_command(Some(plan.into_plan()?), None)
+    take.into_command(Some(plan.into_plan()?), None, Ahead::default())
 }
 
-/// The version that added a tag.
+/// The version that added a tag, and messages ahead.
 #[derive(Serialize, Deserialize)]
 pub(super) struct TakeV3<S> {
     take: TakeV1<S>,
     plan: Option<PlanV1>,
     tag: TakeTag,
+    ahead_count: u32,
+    ahead_bytes: u64,
 }
 
 impl<'a> TakeV3<&'a str> {
     pub(super) fn of(take: &'a Take, aging_interval: Duration, plan: Option<&Plan>, tag: TakeTag) -> Self {
-        Self { take: TakeV1::of(take, aging_interval), plan: plan.map(PlanV1::of), tag }
+        let Ahead { count: ahead_count, max_bytes: ahead_bytes } = take.ahead;
+        Self {
+            take: TakeV1::of(take, aging_interval),
+            plan: plan.map(PlanV1::of),
+            tag,
+            ahead_count,
+            ahead_bytes,
+        }
     }
 }
 
 pub(super) fn decode_take_v3(bytes: &[u8]) -> Result<Command, CodecError> {
-    let TakeV3 { take, plan, tag } = decode_body::<TakeV3<Text>>(bytes)?;
-    take.into_command(plan.map(PlanV1::into_plan).transpose()?, Some(tag))
+    let TakeV3 { take, plan, tag, ahead_count, ahead_bytes } = decode_body::<TakeV3<Text>>(bytes)?;
+    let ahead = Ahead { count: ahead_count, max_bytes: ahead_bytes };
+    take.into_command(plan.map(PlanV1::into_plan).transpose()?, Some(tag), ahead)
 }
 
 #[derive(Serialize, Deserialize)]

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use hub_core::delivery::{SettleOutcome, Settlement};
+use hub_core::delivery::{Ahead, SettleOutcome, Settlement};
 use hub_core::hash::StableHash;
 use hub_core::id::{NodeId, RequestId};
 use hub_core::message::AGING_INTERVAL;
@@ -38,6 +38,8 @@ impl<'a> PendingTake<'a> {
         let request = inner.ports.ids.request_id();
         let hash = StableHash::default().bytes(request.0.as_bytes()).finish();
         let tag = TakeTag::new(hash).filter(|_| inner.ports.feed.slots().may_tag_takes());
+        // Both came with the same formats.
+        let take = if tag.is_some() { take } else { Take { ahead: Ahead::default(), ..take } };
         Self { inner, request, take, tag }
     }
 
@@ -94,7 +96,7 @@ pub(super) async fn release_abandoned(inner: &Inner, mut abandoned: UnboundedRec
 /// A repeat that asks for no message finds the leases. Unlike a read, it follows the take in the log.
 async fn release(inner: &Inner, AbandonedTake { take, tag }: &AbandonedTake) -> Result<(), StoreError> {
     let deadline = inner.ports.clock.instant() + RELEASE_TIMEOUT;
-    let repeat = Take { count: 0, ..take.clone() };
+    let repeat = Take::new(take.target.clone(), 0, take.lease);
     let granted = propose(inner, inner.ports.ids.request_id(), repeat, Some(*tag), deadline).await?;
 
     let released = |one: &GrantedClaim| {

@@ -88,7 +88,7 @@ impl Node {
     }
 
     async fn end(&self, message: NewMessage, outcome: SettleOutcome) -> MessageId {
-        let take = Take { target: message.target.clone(), count: 1, max_bytes: u64::MAX, lease: HOUR };
+        let take = Take::new(message.target.clone(), 1, HOUR);
         let id = self.accept(message).await.id;
         let claim = self.store.take(take, self.deadline()).await.unwrap().remove(0).claim;
         let settled = self
@@ -106,7 +106,7 @@ impl Node {
     /// A message whose first attempt has acked during the second.
     async fn ack_late(&self) -> MessageId {
         let message = NewMessage { ordering_key: Some("a".into()), ..self.message("late") };
-        let take = Take { target: message.target.clone(), count: 1, max_bytes: u64::MAX, lease: HOUR };
+        let take = Take::new(message.target.clone(), 1, HOUR);
         let id = self.end(message, SettleOutcome::RetryAt { at: self.clock.now(), counted: true }).await;
         self.store.take(take, self.deadline()).await.unwrap();
 

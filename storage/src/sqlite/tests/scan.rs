@@ -21,7 +21,7 @@ fn send(indexes: RangeInclusive<u64>, change: impl Fn(u64, &mut NewMessage)) -> 
 }
 
 fn take(count: u32) -> Command {
-    let take = Take { target: "target".parse().unwrap(), count, max_bytes: u64::MAX, lease: SECOND };
+    let take = Take::new("target".parse().unwrap(), count, SECOND);
     Command::Take { take, aging_interval: SECOND, plan: None, tag: None }
 }
 

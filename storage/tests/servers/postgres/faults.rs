@@ -217,7 +217,7 @@ async fn claims_that_nobody_got_are_given_back() {
 }
 
 fn take_one(lease: Duration) -> Take {
-    Take { target: service("target"), count: 1, max_bytes: u64::MAX, lease }
+    Take::new(service("target"), 1, lease)
 }
 
 /// Waits until the only lease that was granted is released, and has used no retry.

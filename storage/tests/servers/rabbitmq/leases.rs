@@ -16,7 +16,7 @@ async fn start(broker: &str) -> Hub {
 }
 
 async fn take(hub: &Hub, target: &str) -> Vec<MessageId> {
-    let take = Take { target: service(target), count: 10, max_bytes: 1 << 20, lease: 10 * LEASE };
+    let take = Take { max_bytes: 1 << 20, ..Take::new(service(target), 10, 10 * LEASE) };
     hub.store.take(take, deadline()).await.unwrap().iter().map(|leased| leased.message.id).collect()
 }
 

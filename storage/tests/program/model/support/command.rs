@@ -216,10 +216,8 @@ impl CommandGenerator {
             Op::Expedite(all) => Command::Expedite(all.iter().copied().map(id).collect()),
             Op::Take(number, count, bytes) => {
                 let take = Take {
-                    target: target(*number),
-                    count: (*count).into(),
                     max_bytes: (*bytes).into(),
-                    lease: Duration::from_secs(8),
+                    ..Take::new(target(*number), (*count).into(), Duration::from_secs(8))
                 };
                 Command::Take { take, aging_interval: Duration::from_secs(1), plan: None, tag: None }
             }
