@@ -15,17 +15,24 @@ let count = 0;
 
 /** A frame that can be found in async stack traces. */
 export class StackMarker {
-  readonly #name = `messageHub${++count}`;
+  #frame: (() => unknown) | undefined;
+  #name: string | undefined;
 
+  /** Call it once. */
   run<T>(work: () => T | Promise<T>): Promise<T> {
     const frame = async () => await work();
-    return Object.defineProperty(frame, "name", { value: this.#name })();
+    this.#frame = frame;
+    return frame();
   }
 
   /** How the caller, which must await this, is related to the work of `run`. */
   async relationOfCaller(): Promise<Relation> {
     // Its own callers have yet to reach their `await`.
     await setImmediate();
+
+    // Named only now, because that is slow, and most markers are never looked for.
+    this.#name ??= `messageHub${++count}`;
+    if (this.#frame) Object.defineProperty(this.#frame, "name", { value: this.#name });
 
     const frames = callSites();
     if (frames.some((frame) => frame.getFunctionName() === this.#name)) return "awaited";

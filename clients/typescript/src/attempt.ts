@@ -7,7 +7,6 @@ import { StackMarker } from "./async-stack.js";
 import type { Logger } from "./config.js";
 import { fromEnvelope, Retry, type Envelope, type Message } from "./message.js";
 import { SendKeys } from "./send-keys.js";
-import { unlessAborted } from "./timers.js";
 
 /** The attempt has ended before its handler. */
 export class AbortedError extends Retry {
@@ -23,14 +22,24 @@ export class AbortedError extends Retry {
 /** The attempt whose handler has started this code. */
 export const currentAttempt = new AsyncLocalStorage<Attempt | undefined>();
 
-const byMessage = new WeakMap<Message, Attempt>();
+/** The hidden property of a message that leads to its attempt. A copy does not have it. */
+const ATTEMPT = Symbol("attempt");
+type Delivered = Message & { [ATTEMPT]?: Attempt };
+
 const runningById = new Map<string, Attempt>();
 
+/** What few handlers need is made on first use: an `AbortSignal` costs more than all the rest. */
 export class Attempt {
-  readonly #controller = new AbortController();
-  readonly signal: AbortSignal = this.#controller.signal;
-  /** Ends the wait for the handler. `signal` may abort before it. */
-  readonly #abandoned = new AbortController();
+  /** All messages share this getter, which keeps them cheap to make. */
+  static readonly #signalProperty = {
+    enumerable: true,
+    configurable: true,
+    get(this: Required<Delivered>): AbortSignal {
+      this[ATTEMPT].#isSignalUsed = true;
+      return this[ATTEMPT].signal;
+    },
+  };
+
   readonly startedAt = performance.now();
   /** As the handler gets it. */
   readonly message: Message;
@@ -40,9 +49,14 @@ export class Attempt {
   rejectsUnreadable = false;
   /** Whether `once` has the record of its step, which also knows of a compensation. */
   hasStepRecord = false;
-  readonly sendKeys: SendKeys;
+  readonly #service: string | undefined;
   readonly #marker = new StackMarker();
   readonly #trackedEnds: Promise<void>[] = [];
+  #controller: AbortController | undefined;
+  #sendKeys: SendKeys | undefined;
+  /** Ends the wait for the handler. `signal` may abort before it. */
+  #abandon: ((reason: AbortedError) => void) | undefined;
+  #abandonedFor: AbortedError | undefined;
   #timeoutMs: number | undefined;
   #isSignalUsed = false;
   #hasSucceeded = false;
@@ -51,34 +65,36 @@ export class Attempt {
     envelope: Envelope,
     readonly logger: Logger,
   ) {
-    // Each open transaction listens.
-    setMaxListeners(Infinity, this.signal);
-    const useSignal = () => {
-      this.#isSignalUsed = true;
-      return this.signal;
-    };
-    this.message = {
-      ...fromEnvelope(envelope),
-      get signal() {
-        return useSignal();
-      },
-    };
+    this.message = fromEnvelope(envelope) as Message;
+    Object.defineProperty(this.message, ATTEMPT, { value: this });
+    Object.defineProperty(this.message, "signal", Attempt.#signalProperty);
     this.destination = envelope.topic ?? envelope.target_service;
-    this.sendKeys = new SendKeys(envelope.target_service, this.message);
-    byMessage.set(this.message, this);
+    this.#service = envelope.target_service;
+  }
+
+  get signal(): AbortSignal {
+    return this.#ensureController().signal;
+  }
+
+  get isAborted(): boolean {
+    return this.#controller?.signal.aborted ?? false;
+  }
+
+  get sendKeys(): SendKeys {
+    return (this.#sendKeys ??= new SendKeys(this.#service, this.message));
   }
 
   /** A shared queue may pass a message, or a copy of it, on in the context of another one. */
   static of(message: Message): Attempt | undefined {
     const current = currentAttempt.getStore();
     const other = current?.message.id === message.id ? undefined : runningById.get(message.id);
-    return byMessage.get(message) ?? other ?? current;
+    return (message as Delivered)[ATTEMPT] ?? other ?? current;
   }
 
   /** The attempt that limits the caller. A timer or a queue outlives an aborted attempt that has started it. */
   static async ofCaller(): Promise<Attempt | undefined> {
     const attempt = currentAttempt.getStore();
-    if (!attempt?.signal.aborted) return attempt;
+    if (!attempt?.isAborted) return attempt;
     return (await attempt.#marker.relationOfCaller()) === "unknown" ? undefined : attempt;
   }
 
@@ -90,16 +106,13 @@ export class Attempt {
     this.#timeoutMs = timeoutMs;
     const timer = timeoutMs && setTimeout(() => this.#timeOut(), timeoutMs);
     try {
-      const result = await unlessAborted(
-        currentAttempt.run(this, () => this.#marker.run(work)),
-        this.#abandoned.signal,
-      );
+      const result = await this.#unlessAbandoned(currentAttempt.run(this, () => this.#marker.run(work)));
       this.#hasSucceeded = true;
       return result;
     } catch (error) {
-      if (!this.signal.aborted) throw error;
+      if (!this.isAborted) throw error;
 
-      await unlessAborted(Promise.all(this.#trackedEnds), this.#abandoned.signal);
+      await this.#unlessAbandoned(Promise.all(this.#trackedEnds));
       // A handler that is told to stop throws the error of whatever it has passed the signal to.
       throw this.signal.reason;
     } finally {
@@ -107,6 +120,14 @@ export class Attempt {
       this.#timeoutMs = undefined;
       if (runningById.get(id) === this) runningById.delete(id);
     }
+  }
+
+  #unlessAbandoned<T>(work: Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      work.then(resolve, reject);
+      this.#abandon = reject;
+      if (this.#abandonedFor) reject(this.#abandonedFor);
+    });
   }
 
   /** Not for what a handler leaves behind. But after a failure, its code may go on beside its retry. */
@@ -128,7 +149,7 @@ export class Attempt {
   /** Reads the clock, because no timer fires while a handler blocks the event loop. */
   throwIfAborted(): void {
     if (this.#timeoutMs && performance.now() - this.startedAt > this.#timeoutMs) this.#timeOut();
-    this.signal.throwIfAborted();
+    this.#controller?.signal.throwIfAborted();
   }
 
   #timeOut(): void {
@@ -136,8 +157,18 @@ export class Attempt {
   }
 
   abort(reason: AbortedError): void {
-    this.#abandoned.abort(reason);
-    this.#controller.abort(reason);
+    this.#abandonedFor ??= reason;
+    this.#abandon?.(reason);
+    this.#ensureController().abort(reason);
+  }
+
+  #ensureController(): AbortController {
+    if (!this.#controller) {
+      this.#controller = new AbortController();
+      // Each open transaction listens.
+      setMaxListeners(Infinity, this.#controller.signal);
+    }
+    return this.#controller;
   }
 
   /** A handler that does not use the signal cannot stop. So it goes on, and its late ack counts. */
@@ -147,7 +178,8 @@ export class Attempt {
 
   /** The attempt lasts until the handler has stopped, because its result lets the compensation begin. */
   onSagaCause(cause: string): void {
-    if (this.#isSignalUsed) this.#controller.abort(new AbortedError(`the saga will compensate (${cause})`));
+    if (this.#isSignalUsed)
+      this.#ensureController().abort(new AbortedError(`the saga will compensate (${cause})`));
   }
 
   /** A handler that has seen the abort may have skipped its work, even if it returns. */

@@ -1,17 +1,13 @@
 /** Pulls messages, and runs their handlers. */
 
-import { setMaxListeners } from "node:events";
-
 import { AbortedError, Attempt } from "./attempt.js";
-import { pollCheckBacks } from "./consumer/check-backs.js";
 import { inRange, refuseUnknown } from "./config.js";
-import { isRefusal } from "./errors.js";
-import { Leases, type Lease } from "./consumer/leases.js";
-import type { Envelope } from "./message.js";
-import { path } from "./paths.js";
+import { pollCheckBacks } from "./consumer/check-backs.js";
+import { Leases } from "./consumer/leases.js";
+import { ReceiveCalls } from "./consumer/receive-calls.js";
+import { Scheduler, type Job, type ReceiveCall } from "./consumer/scheduler.js";
 import type { Receiver } from "./receiver.js";
-import type { Schemas } from "./schema.js";
-import { aborted, DAY_MS, settledWithin, sleep } from "./timers.js";
+import { aborted, afterThisTurn, DAY_MS, settledWithin } from "./timers.js";
 import type { Transport } from "./transport.js";
 
 export interface ConsumeOptions {
@@ -25,31 +21,25 @@ export interface ConsumeOptions {
   signal?: AbortSignal;
 }
 
-/** Short, because a shutdown waits for the last poll: aborting it could drop messages that are leased already. */
-const POLL_MS = 2000;
-/** Time for the last acks and nacks after the shutdown timeout. */
+/** Time for the last results after the shutdown timeout. */
 const REPORT_MS = 5000;
-const MAX_RECEIVE = 100;
-/** As many ids as one batch of acks takes. */
+/** As many messages as one call can ask for. */
 const MAX_CONCURRENCY = 1000;
+const MAX_LEASE_SECONDS = 300;
 /** `npm start` forwards a signal that its whole process group has got already. */
 const DUPLICATE_SIGNAL_MS = 1000;
 
 export class Consumer {
-  readonly #concurrency: number;
-  readonly #leaseSeconds: number;
   readonly #shutdownTimeoutMs: number;
   readonly #signal: AbortSignal | undefined;
   readonly #ended = new AbortController();
+  readonly #failed = Promise.withResolvers<never>();
+  readonly #scheduler: Scheduler;
+  readonly #calls: ReceiveCalls;
   readonly #leases: Leases;
-  /** A job has a slot until the hub has its result. */
-  readonly #slots = new Set<Promise<void>>();
-  /** The messages whose result is still open, by id. */
-  readonly #running = new Map<string, { lease: Lease; attempt: Attempt }>();
-  #isStopping = false;
-  #wakePoller = () => {};
-  #hasReceived = false;
-  #refusedSince: number | undefined;
+  #releaseTimer: NodeJS.Timeout | undefined;
+  #areCallsDue = false;
+  #onProgress = () => {};
 
   constructor(
     private readonly transport: Transport,
@@ -61,12 +51,13 @@ export class Consumer {
     if (receiver.handlers.size === 0)
       throw new Error("the receiver has no handler, so every message would become a dead letter");
 
-    this.#concurrency = inRange("concurrency", concurrency, 1, MAX_CONCURRENCY);
-    this.#leaseSeconds = leaseSeconds;
+    inRange("concurrency", concurrency, 1, MAX_CONCURRENCY);
+    inRange("leaseSeconds", leaseSeconds, 1, MAX_LEASE_SECONDS);
     this.#shutdownTimeoutMs = inRange("shutdownTimeoutMs", shutdownTimeoutMs, 0, DAY_MS);
     this.#signal = signal;
-    this.#leases = new Leases(transport, leaseSeconds, this.#ended.signal);
-    setMaxListeners(2 * MAX_CONCURRENCY, this.#ended.signal);
+    this.#scheduler = new Scheduler(concurrency, leaseSeconds * 1000);
+    this.#calls = new ReceiveCalls(transport, service, leaseSeconds, this.#ended.signal);
+    this.#leases = new Leases(transport, leaseSeconds);
   }
 
   async run(): Promise<void> {
@@ -82,108 +73,89 @@ export class Consumer {
 
     const { database } = this.receiver;
     if (database) void pollCheckBacks(this.transport, this.service, database, this.#ended.signal);
-    const poller = this.#poll();
+    void this.#leases.keepAll(this.#ended.signal);
+    this.#makeCalls();
     try {
-      await Promise.race([poller, aborted(this.#signal ?? termination.signal)]);
+      await Promise.race([this.#failed.promise, aborted(this.#signal ?? termination.signal)]);
     } finally {
-      this.#isStopping = true;
-      this.#wakePoller();
-      await Promise.all([settledWithin(POLL_MS + REPORT_MS, [poller]), this.#drain()]);
-      this.#ended.abort();
+      await this.#shutDown();
       process.off("SIGTERM", terminate).off("SIGINT", terminate);
     }
   }
 
-  async #drain(): Promise<void> {
-    await settledWithin(this.#shutdownTimeoutMs, this.#slots);
-    for (const { attempt } of this.#running.values())
+  async #shutDown(): Promise<void> {
+    const scheduler = this.#scheduler;
+    scheduler.stop();
+    clearTimeout(this.#releaseTimer);
+    this.#advance();
+
+    await this.#waitUntil(() => scheduler.hasReportedAll, this.#shutdownTimeoutMs);
+    for (const attempt of this.#leases.attempts)
       attempt.abort(new AbortedError("the handler was cut off by a shutdown", true));
-    await settledWithin(REPORT_MS, this.#slots);
+    await this.#waitUntil(() => scheduler.hasReportedAll && !scheduler.isPolling, REPORT_MS);
+
+    this.#ended.abort();
+    this.#calls.warnOfLost(scheduler.unsentResults, "the consumer has shut down");
   }
 
-  async #poll(): Promise<void> {
-    while (!this.#isStopping) {
-      const free = this.#concurrency - this.#slots.size;
-      if (free === 0) {
-        await new Promise<void>((resolve) => (this.#wakePoller = resolve));
-        continue;
-      }
-
-      const unstarted: Lease[] = [];
-      for (const envelope of await this.#receive(Math.min(free, MAX_RECEIVE))) {
-        const running = this.#running.get(envelope.id);
-        // The lease of a running job has expired, and this consumer has got the next one.
-        if (running) running.lease.attempt = envelope.attempt;
-        else if (this.#isStopping) unstarted.push(envelope);
-        else this.#start(envelope);
-      }
-      await Promise.all(unstarted.map((lease) => this.#report(lease, this.#leases.release(lease))));
-    }
+  async #waitUntil(condition: () => boolean, timeoutMs: number): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    this.#onProgress = () => {
+      if (condition()) resolve();
+    };
+    this.#onProgress();
+    await settledWithin(timeoutMs, [promise]);
   }
 
-  async #receive(max: number): Promise<Envelope[]> {
-    const { signal } = this.#ended;
-    const body = { max, lease_seconds: this.#leaseSeconds, wait_seconds: POLL_MS / 1000 };
-    const target = path("services", this.service, "receive");
-    try {
-      const { messages } = await this.transport.run<Schemas["ReceivedBatch"]>("POST", target, {
-        body,
-        // This release may have the fix for what has failed, so the hub brings those retries forward.
-        headers: this.#hasReceived ? {} : { "hub-consumer-started": "true" },
-        waitMs: POLL_MS,
-        signal,
-      });
-      if (!Array.isArray(messages)) throw new Error("the response is not from a Message Hub");
-      this.#hasReceived = true;
-      this.#refusedSince = undefined;
-      return messages;
-    } catch (error) {
-      if (this.#isLastingRefusal(error)) throw error;
-      if (!signal.aborted) this.transport.logger.warn(`cannot receive messages; retrying: ${String(error)}`);
-      await sleep(POLL_MS, signal);
-      return [];
-    }
+  /** Starts waiting messages now, and makes calls once the results of this turn are in. */
+  #advance(now = performance.now()): void {
+    for (let job; (job = this.#scheduler.nextJob(now));) void this.#handle(job);
+    this.#onProgress();
+
+    if (this.#areCallsDue) return;
+    this.#areCallsDue = true;
+    afterThisTurn(() => this.#makeCalls());
   }
 
-  /** At the start, a refusal is a wrong setting. Later, a token or a registration may be about to return. */
-  #isLastingRefusal(error: unknown): boolean {
-    if (!isRefusal(error) || (this.#hasReceived && this.transport.awaitsRenewal(error))) {
-      this.#refusedSince = undefined;
-      return false;
-    }
-    this.#refusedSince ??= performance.now();
-    return !this.#hasReceived || performance.now() - this.#refusedSince > this.transport.timeoutMs;
+  #makeCalls(): void {
+    this.#areCallsDue = false;
+    if (this.#ended.signal.aborted) return;
+
+    const now = performance.now();
+    for (let call; (call = this.#scheduler.nextCall(now));) void this.#call(call);
+
+    const releaseAt = this.#scheduler.nextReleaseAt;
+    if (releaseAt === undefined || this.#releaseTimer) return;
+    this.#releaseTimer = setTimeout(
+      () => {
+        this.#releaseTimer = undefined;
+        this.#advance();
+      },
+      Math.max(releaseAt - now, 1),
+    );
   }
 
-  #start(envelope: Envelope): void {
-    const lease = { id: envelope.id, attempt: envelope.attempt };
-    const attempt = new Attempt(envelope, this.transport.logger);
-    const slot = this.#supervise(lease, attempt).finally(() => {
-      this.#slots.delete(slot);
-      this.#wakePoller();
+  async #call(call: ReceiveCall): Promise<void> {
+    const response = await this.#calls.run(call).catch((error: unknown) => {
+      this.#scheduler.stop();
+      this.#failed.reject(error);
+      return { keepResults: false };
     });
-    this.#slots.add(slot);
+
+    if (!Array.isArray(response)) this.#scheduler.onFailure(call, response);
+    else
+      for (const job of this.#scheduler.onResponse(call, response, performance.now())) void this.#handle(job);
+    this.#advance();
   }
 
-  async #supervise(lease: Lease, attempt: Attempt): Promise<void> {
-    const keeper = new AbortController();
-    this.#running.set(lease.id, { lease, attempt });
-    void this.#leases.keep(lease, attempt, keeper.signal);
+  async #handle(job: Job): Promise<void> {
+    const attempt = new Attempt(job.envelope, this.transport.logger);
+    this.#leases.add(job, attempt);
     const outcome = await this.receiver.handlers.run(attempt);
-    keeper.abort();
-    this.#running.delete(lease.id);
+    this.#leases.remove(job);
 
-    const isDone = typeof outcome === "string";
-    await this.#report(lease, isDone ? this.#leases.ack(lease, outcome) : this.#leases.nack(lease, outcome));
-  }
-
-  async #report({ id }: Lease, call: Promise<void>): Promise<void> {
-    try {
-      await call;
-    } catch (error) {
-      this.transport.logger.warn(
-        `the hub did not take the result of ${id}, which may arrive again: ${String(error)}`,
-      );
-    }
+    const now = performance.now();
+    this.#scheduler.onHandlerEnd(job, outcome, now - attempt.startedAt);
+    this.#advance(now);
   }
 }

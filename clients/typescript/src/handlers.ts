@@ -91,7 +91,7 @@ export class Handlers {
     const recalledByKey = message.idempotencyKey && (await this.inbox.get(message.idempotencyKey));
     if (recalledByKey) return recalledByKey;
 
-    attempt.signal.throwIfAborted();
+    if (attempt.isAborted) throw attempt.signal.reason;
     const result = await awaitResult(handler(message));
     attempt.throwIfInterrupted();
 

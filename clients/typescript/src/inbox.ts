@@ -11,6 +11,8 @@ export interface Inbox {
 /** Remembers the newest messages of this process. Above `maxBytes`, the oldest lose only their replies. */
 export class MemoryInbox implements Inbox {
   readonly #replies = new Map<string, string>();
+  /** Kept between calls, because a new iterator would first step over all deleted entries. */
+  readonly #oldestIds = this.#replies.keys();
   /** The size of each reply that is worth dropping, oldest first. */
   readonly #sizes = new Map<string, number>();
   #bytes = 0;
@@ -33,12 +35,13 @@ export class MemoryInbox implements Inbox {
       this.#bytes += size;
     }
 
-    for (const oldest of this.#replies.keys()) {
-      if (this.#replies.size <= this.capacity) break;
+    if (this.#replies.size > this.capacity) {
+      const oldest = this.#oldestIds.next().value!;
       this.#replies.delete(oldest);
       this.#forgetSize(oldest);
     }
 
+    if (this.#bytes <= this.maxBytes) return;
     for (const oldest of this.#sizes.keys()) {
       if (this.#bytes <= this.maxBytes) break;
       this.#replies.set(oldest, DROPPED_REPLY);

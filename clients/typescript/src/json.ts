@@ -65,8 +65,11 @@ function isPlainThroughout(value: unknown, depth: number): boolean {
   if (typeof value !== "object" || value === null) return value === undefined || isPlain(value);
   if (depth === 0 || !isPlain(value) || "toJSON" in value) return false;
 
-  const members: unknown[] = Array.isArray(value) ? value : Object.values(value);
-  return members.every((member) => isPlainThroughout(member, depth - 1));
+  if (Array.isArray(value)) return value.every((item) => isPlainThroughout(item, depth - 1));
+  for (const key in value) {
+    if (!isPlainThroughout(value[key as keyof object], depth - 1)) return false;
+  }
+  return true;
 }
 
 /** Whether its data is not in its properties, like that of a `Map`, a `RegExp` or a `Blob`. */

@@ -31,6 +31,8 @@ const MIN_ATTEMPT_MS = 250;
 
 export interface Call {
   body?: unknown;
+  /** In place of `body`, if that is encoded already. */
+  json?: string;
   idempotencyKey?: string;
   headers?: Record<string, string>;
   /** How long a node may wait before it responds. */
@@ -70,7 +72,7 @@ export class Transport {
 
     const { waitMs = 0, timeoutMs = this.timeoutMs + waitMs, signal } = call;
     const idempotencyKey = keyText(call.idempotencyKey ?? newKey());
-    const body = call.body === undefined ? undefined : stringify(call.body);
+    const body = call.body === undefined ? call.json : stringify(call.body);
     const request = {
       method,
       target,

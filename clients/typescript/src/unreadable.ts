@@ -27,7 +27,7 @@ export function unreadablePart(messageId: string, error: unknown): UnreadablePar
   return report?.messageId === messageId ? report.part : undefined;
 }
 
-/** For the response to a push, and for a nack. */
+/** For the response to a push. */
 export function unreadableHeaders(part: UnreadablePart | undefined): Record<string, string> {
   return part ? { "hub-unreadable": part } : {};
 }

@@ -1,13 +1,11 @@
-/** The calls with which a consumer extends and ends its leases. */
+/** Extends the leases of running handlers. */
 
 import type { Attempt } from "../attempt.js";
-import { codes, hasCode, isRefusal } from "../errors.js";
-import { DROPPED_REPLY, NO_REPLY, type Failure } from "../outcome.js";
+import { codes, hasCode } from "../errors.js";
 import { path } from "../paths.js";
 import type { Schemas } from "../schema.js";
 import { sleep } from "../timers.js";
 import type { Transport } from "../transport.js";
-import { unreadableHeaders } from "../unreadable.js";
 
 /** After an outage, the hub waits only ten seconds for an extension. */
 const RETRY_MS = 1000;
@@ -17,24 +15,47 @@ export interface Lease {
   readonly id: string;
   /** Rises if the consumer receives the message again while its handler runs. */
   attempt: number;
+  readonly receivedAt: number;
 }
 
+/** Most handlers end long before their first extension. So only those that a sweep finds get a timer. */
 export class Leases {
-  #pendingAcks: Lease[] = [];
-  #lastAckBatch = Promise.resolve();
+  readonly #running = new Map<Lease, { attempt: Attempt; keeper?: AbortController }>();
 
   constructor(
     private readonly transport: Transport,
     private readonly seconds: number,
-    /** Ends the acks and nacks. */
-    private readonly signal: AbortSignal,
   ) {}
 
-  /** Extends the lease until the signal aborts. */
-  async keep(lease: Lease, attempt: Attempt, signal: AbortSignal): Promise<void> {
+  /** The handlers that run. */
+  get attempts(): Attempt[] {
+    return Array.from(this.#running.values(), ({ attempt }) => attempt);
+  }
+
+  add(lease: Lease, attempt: Attempt): void {
+    this.#running.set(lease, { attempt });
+  }
+
+  remove(lease: Lease): void {
+    this.#running.get(lease)?.keeper?.abort();
+    this.#running.delete(lease);
+  }
+
+  /** Sweeps twice between two extensions, until the signal aborts. */
+  async keepAll(signal: AbortSignal): Promise<void> {
+    while (await sleep((this.seconds * 1000) / 6, signal)) {
+      for (const [lease, running] of this.#running) {
+        if (running.keeper) continue;
+        running.keeper = new AbortController();
+        void this.#keep(lease, running.attempt, running.keeper.signal);
+      }
+    }
+  }
+
+  async #keep(lease: Lease, attempt: Attempt, signal: AbortSignal): Promise<void> {
     const { logger } = this.transport;
     const intervalMs = (this.seconds * 1000) / 3;
-    let delayMs = intervalMs;
+    let delayMs = lease.receivedAt + intervalMs - performance.now();
     let warnAtMs = FIRST_WARNING_MS;
     let refused: number | undefined;
     let lost: number | undefined;
@@ -76,63 +97,6 @@ export class Leases {
         if (isTakenOrEnded(error)) [lost, refused] = [refused, body.attempt];
       }
     }
-  }
-
-  /** Outlasts an outage, because the work is done. */
-  async ack(lease: Lease, reply: string): Promise<void> {
-    for (;;) {
-      try {
-        return await this.#ack(lease, reply);
-      } catch (error) {
-        if ((isRefusal(error) && !this.transport.awaitsRenewal(error)) || this.signal.aborted) throw error;
-        this.transport.logger.warn(`cannot ack ${lease.id}; retrying: ${String(error)}`);
-      }
-      await sleep(RETRY_MS, this.signal);
-    }
-  }
-
-  async nack({ id, attempt }: Lease, failure: Failure): Promise<void> {
-    const { kind, reason, delaySeconds, snooze, unreadable } = failure;
-    const target = path("messages", id, "nack");
-    const body = { attempt, reject: kind === "rejected", reason, delay_seconds: delaySeconds, snooze };
-    const headers = unreadableHeaders(unreadable);
-    await this.transport.run("POST", target, { body, headers, signal: this.signal });
-  }
-
-  /** Returns a message whose handler has not begun. */
-  async release({ id, attempt }: Lease): Promise<void> {
-    await this.#post(path("messages", id, "release"), { attempt });
-  }
-
-  async #ack(lease: Lease, reply: string): Promise<void> {
-    if (reply === NO_REPLY) return this.#ackInBatch(lease);
-
-    const result =
-      reply === DROPPED_REPLY ? { reply_dropped: true } : { reply: JSON.parse(reply) as unknown };
-    await this.#post(path("messages", lease.id, "ack"), { attempt: lease.attempt, ...result });
-  }
-
-  /** Sends at once, or with all that finish while the previous batch is in flight. */
-  async #ackInBatch(lease: Lease): Promise<void> {
-    if (this.#pendingAcks.push(lease) === 1)
-      this.#lastAckBatch = Promise.allSettled([this.#lastAckBatch]).then(() => this.#flushAcks());
-    await this.#lastAckBatch;
-  }
-
-  async #flushAcks(): Promise<void> {
-    const leases = this.#pendingAcks.splice(0);
-    const ids = leases.map(({ id }) => id);
-    const attempts = leases.map(({ attempt }) => attempt);
-
-    const { results } = await this.#post<Schemas["AckBatchView"]>("/messages/ack", { ids, attempts });
-    results.forEach((result, index) => {
-      if ("code" in result)
-        this.transport.logger.warn(`the hub refused the ack of ${ids[index]}: ${result.detail}`);
-    });
-  }
-
-  #post<T>(target: string, body: object): Promise<T> {
-    return this.transport.run<T>("POST", target, { body, signal: this.signal });
   }
 }
 
