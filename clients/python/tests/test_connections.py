@@ -39,10 +39,10 @@ class Node(BaseHTTPRequestHandler):
     def do_CONNECT(self):
         self.tunnel = [self.path, self.headers["Proxy-Authorization"]]
         self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        self.rfile.close()
         with self.server.tls.wrap_socket(self.request, server_side=True) as self.request:
             self.setup()
             self.handle_one_request()
-            self.finish()
         self.close_connection = True
 
     def log_message(self, *_): ...

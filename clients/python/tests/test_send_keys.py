@@ -46,7 +46,7 @@ def test_a_call_that_the_handler_tries_again_keeps_its_key(hub):
 def test_a_send_after_a_repeat_with_the_key_of_an_error_is_another_message(hub, monkeypatch):
     keys = []
 
-    def lose_response(call):
+    def lose_response(call, **options):
         keys.append(call.key)
         raise HubError("no response")
 

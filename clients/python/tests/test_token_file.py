@@ -134,8 +134,8 @@ def test_a_running_consumer_and_its_ack_wait_for_a_late_renewal(server, file, re
         stop = threading.Event()
         stack.enter_context(ThreadPoolExecutor()).submit(hub.consume, receiver, stop=stop)
         stack.callback(stop.set)
-        # The second refusal comes after the client's timeout.
-        until(lambda: caplog.text.count("cannot receive messages; retrying: HUB-1102") >= 2)
+        # At most two calls are open, so the fifth refusal comes after the client's timeout.
+        until(lambda: caplog.text.count("cannot receive messages; retrying: HUB-1102") >= 5)
 
         file.write_text(server.token)
         assert sender.call("GET", f"/messages/{sent}?wait=20")["status"] == "delivered"

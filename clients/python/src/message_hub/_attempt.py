@@ -2,10 +2,11 @@
 
 import asyncio
 import time
-from concurrent.futures import Future, InvalidStateError
+from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from functools import partial
+from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from ._send_keys import SendKeys
@@ -49,8 +50,9 @@ class Attempt:
         self._started_at = time.monotonic()
         self._has_ended = False
         self.has_succeeded = False
-        self._aborted: Future[AbortedError] = Future()
-        self._aborted.set_running_or_notify_cancel()
+        # The first counts. With lists, whose `append` is atomic, an attempt needs no lock.
+        self._abort_reasons: list[AbortedError] = []
+        self._abort_listeners: list[Callable[[], object]] = []
         # Whether the handler runs as a task, which an abort cancels.
         self.is_async = False
         # This alone aborts nothing, because a late ack still counts.
@@ -73,7 +75,7 @@ class Attempt:
     @property
     def derives_keys(self) -> bool:
         """Not for what a handler leaves behind. But after a failure, its tasks may run beside its retry."""
-        return (not self.has_succeeded or self._aborted.done()) and not self.send_keys.is_forked
+        return (not self.has_succeeded or bool(self._abort_reasons)) and not self.send_keys.is_forked
 
     @property
     def is_overdue(self) -> bool:
@@ -81,8 +83,11 @@ class Attempt:
 
     def abort(self, reason: AbortedError) -> None:
         """The first reason counts."""
-        with suppress(InvalidStateError):
-            self._aborted.set_result(reason)
+        self._abort_reasons.append(reason)
+        for listener in self._abort_listeners.copy():
+            # The loop of a listener may have been closed.
+            with suppress(RuntimeError):
+                listener()
 
     def interrupt(self, reason: AbortedError) -> None:
         """Fails the attempt, but only once its handler has ended. Until then, the lease is extended."""
@@ -96,31 +101,51 @@ class Attempt:
         self._has_ended = True
 
     def raise_if_aborted(self) -> None:
-        self.interruption = self._reason() or self._interrupted
+        self.interruption = self.abort_reason() or self._interrupted
         if self.interruption:
             raise self.interruption
 
     async def wait_for(self, work: asyncio.Future[T]) -> T | AbortedError:
         """The result of `work`, or the reason if the attempt is aborted first."""
-        aborted: asyncio.Future[Any] = asyncio.wrap_future(self._aborted)
+        if not work.done():
+            await self._wait(work)
+        if work.cancelled():
+            self.cut_off()
+        return work.result() if work.done() and not work.cancelled() else self._abort_reasons[0]
+
+    def abort_reason(self) -> AbortedError | None:
+        if self.is_overdue:
+            self._time_out()
+        return self._abort_reasons[0] if self._abort_reasons else None
+
+    async def _wait(self, work: asyncio.Future[T]) -> None:
+        """Until `work` is done or the attempt is aborted. It costs a fraction of `asyncio.wait`."""
+        loop = work.get_loop()
+        woken = loop.create_future()
+
+        def wake(_: object = None) -> None:
+            if not woken.done():
+                woken.set_result(None)
+
+        def time_out() -> None:
+            if not work.done():
+                self._time_out()
+
+        work.add_done_callback(wake)
+        listener = partial(loop.call_soon_threadsafe, wake)
+        self._abort_listeners.append(listener)
+        timer = None if self._timeout is None else loop.call_later(self._timeout - self.elapsed, time_out)
         try:
-            while not work.done():
-                if reason := self._reason():
-                    return reason
-                left = None if self._timeout is None else self._timeout - self.elapsed
-                await asyncio.wait([work, aborted], timeout=left, return_when=asyncio.FIRST_COMPLETED)
+            if not self._abort_reasons:
+                await woken
         except asyncio.CancelledError:
             self.cut_off()
             raise
         finally:
-            aborted.cancel()
+            self._abort_listeners.remove(listener)
+            if timer:
+                timer.cancel()
 
-        if work.cancelled():
-            self.cut_off()
-            return self._aborted.result()
-        return work.result()
-
-    def _reason(self) -> AbortedError | None:
-        if self.is_overdue:
+    def _time_out(self) -> None:
+        if not self._has_ended:
             self.abort(AbortedError(f"the handler timed out after {self._timeout} s"))
-        return self._aborted.result() if self._aborted.done() else None

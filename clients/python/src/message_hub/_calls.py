@@ -1,8 +1,8 @@
 """The calls of the REST API as values, and what their responses mean. No I/O."""
 
 import math
+import os
 import re
-import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -79,7 +79,7 @@ def header_key(key: object) -> str:
 
 def new_key() -> str:
     """An idempotency key. It begins with the time, which keeps the hub's index of keys compact."""
-    return f"{time.time_ns() // 1_000_000:012x}-{secrets.token_hex(10)}"
+    return f"{time.time_ns() // 1_000_000:012x}-{os.urandom(10).hex()}"
 
 
 @dataclass(frozen=True)
@@ -104,8 +104,8 @@ class Call:
         """For the producer span: the type of all messages of the call, unless they have several."""
         if self.destination is None:
             return None
-        first, *others = (one.get("message_type") for one in self.body.get("messages", [self.body]))
-        return first if isinstance(first, str) and all(other == first for other in others) else None
+        types = [one.get("message_type") for one in self.body.get("messages", [self.body])]
+        return types[0] if isinstance(types[0], str) and types.count(types[0]) == len(types) else None
 
     @property
     def is_idempotent(self) -> bool:

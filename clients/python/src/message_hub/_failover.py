@@ -16,7 +16,7 @@ from ._errors import (
     describe,
     is_partly_accepted,
 )
-from ._json import dump_bytes
+from ._json import Encoded, dump_bytes
 from ._merging import QueueFullError
 from ._tracing import inherited
 from ._wire import MIN_ATTEMPT_SECONDS, NoResponseError, NotSentError, Request, Response
@@ -39,7 +39,9 @@ class Failover:
         self._call = call
         # A call that outlasts a test must not follow its client to another hub.
         self._urls = config.urls
-        self._body = None if call.body is None else dump_bytes(call.body)
+        self._body = (
+            call.body if call.body is None or isinstance(call.body, Encoded) else dump_bytes(call.body)
+        )
         may_send = call.method == "POST" and call.path.startswith(_SENDING_PATHS)
         self._inherited = inherited().headers() if may_send else {}
         timeout = call.timeout or config.timeout + call.wait

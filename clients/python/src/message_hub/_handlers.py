@@ -6,19 +6,18 @@ import logging
 import re
 import threading
 from collections.abc import Awaitable, Callable, Iterator
-from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from ._attempt import Attempt, current_attempt
 from ._database import DATABASE_ATTRIBUTE, Database
 from ._django_connections import close_broken_async_connections
 from ._exits import ForkBoundary
-from ._inbox import Inbox
+from ._inbox import Inbox, MemoryInbox
 from ._message import Message, Retry
 from ._outcome import encode_reply
-from ._runtime import PerProcess, background_loop, in_thread, run_in_loop, submit
+from ._runtime import PerProcess, background_loop, in_thread, run_in_loop, spawn, submit
 from ._saga_steps import record_compensation, refuse_if_compensated
 from ._send_keys import SendKeys
 from ._signatures import check_handler
@@ -28,6 +27,8 @@ from ._validation import validating
 from ._warnings import warn_once
 
 logger = logging.getLogger("message_hub")
+
+T = TypeVar("T")
 
 Handler = Callable[[Message], Any]
 # The reply as JSON, or what the handler raised. As an exception, a SystemExit would end the event loop.
@@ -41,6 +42,53 @@ class _Route(NamedTuple):
     handler: Handler
     # Whether it is the application's own, without `once`.
     is_plain: bool = False
+    is_async: bool = False
+
+
+class Run(NamedTuple):
+    """A handler that is ready for its message. It can outlast its attempt."""
+
+    handlers: "Handlers"
+    route: _Route
+    message: Message
+    attempt: Attempt
+
+    @property
+    def is_async(self) -> bool:
+        return self.route.is_async
+
+    def start_task(self, on_end: Callable[[Result], None]) -> None:
+        """For an async handler, in the application's loop."""
+
+        def end(task: asyncio.Task[Result]) -> None:
+            if task.cancelled():
+                self.attempt.cut_off()
+                on_end(asyncio.CancelledError())
+            else:
+                on_end(task.exception() or task.result())
+
+        asyncio.create_task(self._in_task()).add_done_callback(end)
+
+    def start_thread(self, loop: asyncio.AbstractEventLoop, on_end: Callable[[Result], None]) -> None:
+        """For any other handler. `loop` is the application's."""
+        spawn(partial(self._in_thread, loop), on_end, on_end)
+
+    async def result(self) -> Result:
+        """Starts either kind from the application's loop, and waits until the attempt has ended."""
+        if self.is_async:
+            return await self.attempt.wait_for(asyncio.create_task(self._in_task()))
+        ended = submit(partial(self._in_thread, asyncio.get_running_loop()))
+        return await self.attempt.wait_for(asyncio.wrap_future(ended))
+
+    async def _in_task(self) -> Result:
+        handlers, route, message, attempt = self
+        with consumer_span(message) as record:
+            return handlers._observe(record(await handlers._run_async(route, message, attempt)))
+
+    def _in_thread(self, loop: asyncio.AbstractEventLoop) -> Result:
+        handlers, route, message, attempt = self
+        with consumer_span(message) as record:
+            return handlers._observe(record(handlers._run(route, message, attempt, loop)))
 
 
 class Handlers:
@@ -68,7 +116,10 @@ class Handlers:
             raise ValueError(f"{pattern!r} has a handler already")
         check_handler(handler)
         database = getattr(handler, DATABASE_ATTRIBUTE, None)
-        self._by_pattern[pattern] = _Route(validating(handler), is_plain=database is None)
+        validated = validating(handler)
+        self._by_pattern[pattern] = _Route(
+            validated, database is None, inspect.iscoroutinefunction(validated)
+        )
         if database is not None and database not in self._databases:
             self._databases.append(database)
 
@@ -78,22 +129,8 @@ class Handlers:
         with consumer_span(message) as record:
             return record(self._run(self._find(message.type), message, attempt, None))
 
-    def start(self, message: Message, loop: asyncio.AbstractEventLoop) -> tuple[Attempt, Future[Result]]:
-        """Starts an async handler in `loop`, and any other in a thread. It can outlast its attempt."""
-        attempt = self._attempt(message)
-        route = self._find(message.type)
-
-        def run() -> Result:
-            with consumer_span(message) as record:
-                return self._observe(record(self._run(route, message, attempt, loop)))
-
-        async def run_async() -> Result:
-            with consumer_span(message) as record:
-                return self._observe(record(await self._run_async(route, message, attempt)))
-
-        if inspect.iscoroutinefunction(route.handler):
-            return attempt, asyncio.run_coroutine_threadsafe(run_async(), loop)
-        return attempt, submit(run)
+    def prepare(self, message: Message) -> Run:
+        return Run(self, self._find(message.type), message, self._attempt(message))
 
     def _attempt(self, message: Message) -> Attempt:
         keys = SendKeys(message.target, str(message.idempotency_key or message.id), message.snoozes)
@@ -136,14 +173,14 @@ class Handlers:
     async def _run_async(self, route: _Route, message: Message, attempt: Attempt) -> Result:
         try:
             with self._exclusive(message, attempt):
-                if (recalled := await in_thread(lambda: self._recall(message.id))) is not None:
+                if (recalled := await self._use_inbox(self._recall, message.id)) is not None:
                     return recalled
 
                 for database, record in self._records_before(route, message):
                     await asyncio.wrap_future(database._submit(record, asyncio.get_running_loop()))
 
                 key = message.idempotency_key
-                if key and (recalled := await in_thread(lambda: self._recall(key))) is not None:
+                if key and (recalled := await self._use_inbox(self._recall, key)) is not None:
                     return recalled
 
                 attempt.raise_if_aborted()
@@ -152,7 +189,7 @@ class Handlers:
                     return result
 
                 reply = encode_reply(message, attempt.interruption or result)
-                await in_thread(lambda: self._record(message, attempt, reply))
+                await self._use_inbox(self._record, message, attempt, reply)
                 return reply
         except Exception as error:
             return error
@@ -207,6 +244,12 @@ class Handlers:
                     del running[message.id]
             current_attempt.reset(token)
             attempt.end()
+
+    async def _use_inbox(self, function: Callable[..., T], *arguments: object) -> T:
+        """The application's own inbox may block, even if it is a subclass."""
+        if type(self._inbox) is MemoryInbox:
+            return function(*arguments)
+        return await in_thread(partial(function, *arguments))
 
     def _recall(self, key: str) -> str | None:
         reply = self._inbox.get(key)

@@ -4,7 +4,7 @@ import inspect
 import json
 import math
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable
 from concurrent.futures import Future
 from dataclasses import fields, is_dataclass
 from datetime import date
@@ -18,10 +18,15 @@ from zoneinfo import ZoneInfo
 from ._saga_replies import Replies
 
 _SECRET_MASK = "**********"
+_COLLECTIONS = (dict, list, tuple, set, frozenset, deque)
 
 
 class NotAwaitedError(TypeError):
     """A value stands for work that has not run, or not to its end."""
+
+
+class Encoded(bytes):
+    """A body that is JSON already."""
 
 
 def refuse_unfinished(value: object) -> None:
@@ -79,9 +84,9 @@ _encoder = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan
 def _encode_model(model: object, serializer: Any) -> object:
     """Refuses what Pydantic replaces in JSON: a secret with its mask, and NaN with null."""
     encoded = serializer.to_python(model, mode="json", by_alias=True)
-    sent = list(_leaves(encoded))
+    sent = _leaves([encoded])
     try:
-        meant = list(_leaves(serializer.to_python(model, warnings=False)))
+        meant = _leaves([serializer.to_python(model, warnings=False)])
     except (TypeError, ValueError):
         # A set of models has only a JSON form.
         meant = []
@@ -101,12 +106,11 @@ def _encode_model(model: object, serializer: Any) -> object:
     return encoded
 
 
-def _leaves(value: object) -> Iterator[object]:
-    if isinstance(value, dict):
-        value = [*value.keys(), *value.values()]
-
-    if isinstance(value, list | tuple | set | frozenset | deque):
-        for item in value:
-            yield from _leaves(item)
-    else:
-        yield value
+def _leaves(values: Iterable[object]) -> list[object]:
+    leaves = []
+    for value in values:
+        if not isinstance(value, _COLLECTIONS):
+            leaves.append(value)
+        else:
+            leaves += _leaves([*value, *value.values()] if isinstance(value, dict) else value)
+    return leaves

@@ -131,8 +131,7 @@ class Receiver:
             loop = asyncio.get_running_loop()
             self._maintain_for_push(loop)
             if isinstance(call, Message):
-                attempt, ended = self._handlers.start(call, loop)
-                return _respond(call.id, await attempt.wait_for(asyncio.wrap_future(ended)))
+                return _respond(call.id, await self._handlers.prepare(call).result())
 
             database, answer = self._route(call)
             return await asyncio.wrap_future(database._submit(answer, loop))

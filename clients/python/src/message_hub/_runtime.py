@@ -15,7 +15,8 @@ from ._exits import contain_exits
 
 T = TypeVar("T")
 
-_Work = tuple[Callable[[], Any], Future[Any]]
+# A function, and what to call with its result or its error.
+_Work = tuple[Callable[[], Any], Callable[[Any], object], Callable[[BaseException], object]]
 
 
 class PerProcess(Generic[T]):
@@ -52,7 +53,9 @@ background_loop = PerProcess(_start_loop)
 _idle_workers: PerProcess[list[SimpleQueue[_Work]]] = PerProcess(list)
 
 
-def submit(function: Callable[[], T]) -> Future[T]:
+def spawn(
+    function: Callable[[], T], on_result: Callable[[T], object], on_error: Callable[[BaseException], object]
+) -> None:
     """Runs a function at once, in an idle thread or else a new one.
 
     A `ThreadPoolExecutor` would limit the concurrency, and keep the process from exiting.
@@ -62,10 +65,14 @@ def submit(function: Callable[[], T]) -> Future[T]:
     except IndexError:
         queue = SimpleQueue()
         threading.Thread(target=_work, args=(queue,), name="message-hub-worker", daemon=True).start()
+    queue.put((partial(contextvars.copy_context().run, function), on_result, on_error))
 
+
+def submit(function: Callable[[], T]) -> Future[T]:
+    """`spawn` with a future."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
-    queue.put((partial(contextvars.copy_context().run, function), future))
+    spawn(function, future.set_result, future.set_exception)
     return future
 
 
@@ -81,15 +88,20 @@ def run_in_loop(work: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop) -
 
 def _work(queue: SimpleQueue[_Work]) -> None:
     while True:
-        function, future = queue.get()
-        try:
-            finish = partial(future.set_result, function())
-        except BaseException as error:
-            finish = partial(future.set_exception, error)
+        # In a function of its own, so that an idle thread holds no message.
+        _run(queue.get(), queue)
 
-        # Idle before the result is out, so that the next message gets this thread.
-        try:
-            release_connections()
-            _idle_workers.get().append(queue)
-        finally:
-            finish()
+
+def _run(work: _Work, queue: SimpleQueue[_Work]) -> None:
+    function, on_result, on_error = work
+    try:
+        finish = partial(on_result, function())
+    except BaseException as error:
+        finish = partial(on_error, error)
+
+    # Idle before the result is out, so that the next message gets this thread.
+    try:
+        release_connections()
+        _idle_workers.get().append(queue)
+    finally:
+        finish()

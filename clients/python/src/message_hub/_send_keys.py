@@ -4,7 +4,6 @@ import hashlib
 import json
 import os
 import threading
-from collections import Counter
 
 
 class SendKeys:
@@ -17,7 +16,7 @@ class SendKeys:
         self._prefix = delivered_key.replace("-", "")[:12]
         self._pid = os.getpid()
         self._lock = threading.Lock()
-        self._counts: Counter[str] = Counter()
+        self._counts: dict[str, int] = {}
         self._given_back: list[str] = []
 
     @property
@@ -34,7 +33,7 @@ class SendKeys:
             if key := next((key for key in self._given_back if key.startswith(stem)), None):
                 self._given_back.remove(key)
                 return key
-            self._counts[stem] += 1
+            self._counts[stem] = self._counts.get(stem, 0) + 1
             return f"{stem}{self._counts[stem]}"
 
     def give_back(self, key: str) -> None:

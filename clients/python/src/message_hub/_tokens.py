@@ -11,6 +11,8 @@ from ._padding import clean
 
 logger = logging.getLogger("message_hub")
 
+_TOKEN = re.compile(r"[!-~]*")
+
 
 class TokenFile:
     def __init__(self, path: str) -> None:
@@ -52,6 +54,6 @@ def token_from_environment() -> str | TokenFile:
 
 def parse_token(text: str) -> str:
     token = clean(text).removeprefix("Bearer ")
-    if not re.fullmatch(r"[!-~]*", token):
+    if not _TOKEN.fullmatch(token):
         raise ValueError("the token has a space, a line break or a non-ASCII character: copy it again")
     return token

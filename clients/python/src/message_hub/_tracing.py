@@ -26,6 +26,8 @@ class Inherited(NamedTuple):
     correlation_id: str | None = None
 
     def headers(self) -> dict[str, str]:
+        if not any(self):
+            return {}
         headers = {
             "traceparent": self.traceparent,
             "tracestate": self.tracestate,

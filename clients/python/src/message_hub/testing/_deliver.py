@@ -1,6 +1,5 @@
 """Runs a handler without a hub."""
 
-import asyncio
 import uuid
 from collections.abc import Mapping
 from dataclasses import replace
@@ -33,8 +32,7 @@ async def deliver_async(receiver: Receiver, message_type: str, content: object, 
     """Like `deliver`, but runs an async handler in the caller's event loop."""
     message = _message(message_type, content, fields)
     with without_persistent_connections():
-        attempt, ended = receiver._handlers.start(message, asyncio.get_running_loop())
-        return _reply(await attempt.wait_for(asyncio.wrap_future(ended)))
+        return _reply(await receiver._handlers.prepare(message).result())
 
 
 def _message(message_type: str, content: object, fields: dict[str, Any]) -> Message:
