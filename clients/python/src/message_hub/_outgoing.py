@@ -14,7 +14,7 @@ from typing_extensions import Unpack
 
 from ._calls import MessageOptions, destination, header_key, require_saga, saga, signal
 from ._errors import SagaStepCompensated
-from ._json import dumps, loads
+from ._json import dump_bytes, dumps, loads
 from ._outgoing_checks import check_abort, check_content, check_message, check_saga, check_signal
 from ._pruning import timestamp_before
 from ._saga_steps import Execute, record_signal
@@ -119,13 +119,14 @@ class Outgoing:
             raise TypeError(f"a message has no option {min(unknown)}")
 
         row = with_tenant(message | dict(sorted(options.items())))
-        check_content(row["content"])
+        encoded = dump_bytes(row)
+        check_content(row["content"], len(encoded))
         # The content can be large, and no other check reads it.
         fields = loads(dumps(row | {"content": None}))
         check_message(fields)
 
         with producer_span(destination([message]), fields["message_type"]):
-            self._write(Entry(dumps(row), fields.get("ordering_key"), inherited()))
+            self._write(Entry(encoded.decode(), fields.get("ordering_key"), inherited()))
 
 
 class AsyncOutgoing(Outgoing):

@@ -52,8 +52,8 @@ def check_message(row: dict[str, Any]) -> None:
             raise ValueError(f"{first} cannot be combined with {second}")
 
 
-def check_content(content: object) -> None:
-    if len(dump_bytes(content)) > _MAX_CONTENT_BYTES:
+def check_content(content: object, row_bytes: int) -> None:
+    if row_bytes > _MAX_CONTENT_BYTES and len(dump_bytes(content)) > _MAX_CONTENT_BYTES:
         raise ValueError(
             "content is too large: the hub takes up to 1 MiB, or `messages.max_content_bytes`,"
             " which is at most 3 MiB"
