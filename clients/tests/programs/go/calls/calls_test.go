@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -90,6 +91,32 @@ func TestARepeatWithTheSameKeyIsTheSameMessage(t *testing.T) {
 
 	if first != second {
 		t.Errorf("the ids are %s and %s", first, second)
+	}
+}
+
+func TestConcurrentSendsEachGetTheirOwnResultAndARepeatAloneIsTheSameMessage(t *testing.T) {
+	hub, name := pullService(t, map[string]any{"message_types": []string{"known"}})
+	types := []string{"known", "other"}
+	send := func(i int) (string, error) {
+		return hub.Send(t.Context(), name, types[i%2], i, messagehub.WithIdempotencyKey(fmt.Sprint(name, " ü ", i)))
+	}
+
+	ids, failures := make([]string, 40), make([]error, 40)
+	var sends sync.WaitGroup
+	for i := range ids {
+		sends.Add(1)
+		go func() {
+			defer sends.Done()
+			ids[i], failures[i] = send(i)
+		}()
+	}
+	sends.Wait()
+
+	for i := range ids {
+		id, err := send(i)
+		if id != ids[i] || fmt.Sprint(err) != fmt.Sprint(failures[i]) || (err == nil) != (types[i%2] == "known") {
+			t.Errorf("send %d got %q and %v among others, but %q and %v alone", i, ids[i], failures[i], id, err)
+		}
 	}
 }
 
