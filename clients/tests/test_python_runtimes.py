@@ -5,6 +5,7 @@ import os
 import signal
 import sys
 import threading
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 
@@ -150,6 +151,20 @@ def test_a_thread_that_hangs_does_not_keep_its_message_from_a_retry(server, hub)
     server.consume(worker, receiver)
     assert ended(hub, hub.send(worker, "job", None, max_retries=1))["status"] == "delivered"
     finish.set()
+
+
+@pytest.mark.parametrize("message_type", ["sync", "async"])
+def test_an_idle_consumer_holds_no_message(server, hub, message_type):
+    worker, receiver, seen = pull_service(server).service, Receiver(), []
+    receiver.on("sync")(lambda message: seen.append(weakref.ref(message)))
+
+    @receiver.on("async")
+    async def note(message):
+        seen.append(weakref.ref(message))
+
+    server.consume(worker, receiver)
+    hub.request(worker, message_type, None)
+    until(lambda: seen[0]() is None, timeout=20)
 
 
 def test_a_lasting_refusal_ends_a_consumer(server, hub):
