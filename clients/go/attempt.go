@@ -119,12 +119,13 @@ func notFromHub(node string, status int) error {
 // A batchResult is a problem, or an accepted message, whose status is a word.
 type batchResult struct {
 	Problem
-	Status any `json:"status"`
+	Status json.RawMessage `json:"status"`
 }
 
 func (r batchResult) problem() Problem {
-	status, _ := r.Status.(float64)
-	r.Problem.Status = int(status)
+	if status, err := strconv.Atoi(string(r.Status)); err == nil {
+		r.Problem.Status = status
+	}
 	return r.Problem
 }
 

@@ -1,7 +1,6 @@
 package messagehub
 
 import (
-	"encoding/json"
 	"log"
 	"math"
 	"os"
@@ -25,7 +24,7 @@ func TestARefusedResultIsLoggedUnlessItsLeaseHadEndedAnyway(t *testing.T) {
 		{actionNack, `{"status": 422, "code": "HUB-1001"}`, true},
 	} {
 		var response batchResult
-		wantError(t, json.Unmarshal([]byte(test.response), &response), nil)
+		wantError(t, decodeJSON([]byte(test.response), &response), nil)
 		output.Reset()
 
 		report{MessageID: "m7", Action: test.action}.noteResponse(t.Context(), response)
