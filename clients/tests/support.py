@@ -141,7 +141,10 @@ def http_server(handle):
                 self.send_response(result)
                 self.end_headers()
 
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+    class Server(ThreadingHTTPServer):
+        request_queue_size = 128
+
+    with Server(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
             yield f"http://127.0.0.1:{server.server_port}"
@@ -241,3 +244,7 @@ def pull_service(server):
     hub = server.client(unique_name())
     hub.register(delivery={"mode": "pull"})
     return hub
+
+
+def peak_megabytes(pid):
+    return int(re.search(r"VmHWM:\s*(\d+) kB", Path(f"/proc/{pid}/status").read_text())[1]) * 1024 / 1e6

@@ -45,7 +45,8 @@ def test_a_send_whose_response_is_lost_stores_its_message_once(server, variant, 
     lost = []
 
     def forward(path, headers, body):
-        lost.append(http.post(server.url + path, headers=headers, content=body).json()["id"])
+        accepted = http.post(server.url + path, headers=headers, content=body).json()
+        lost.extend(one["id"] for one in accepted.get("results", [accepted]))
         return status
 
     with http_server(forward) as proxy:
