@@ -26,7 +26,8 @@ export const currentAttempt = new AsyncLocalStorage<Attempt | undefined>();
 const ATTEMPT = Symbol("attempt");
 type Delivered = Message & { [ATTEMPT]?: Attempt };
 
-const runningById = new Map<string, Attempt>();
+/** Not a `Map`, whose deleted entries outlive minor collections, and would keep each message's content. */
+const running: Attempt[] = [];
 
 /** What few handlers need is made on first use: an `AbortSignal` costs more than all the rest. */
 export class Attempt {
@@ -86,9 +87,12 @@ export class Attempt {
 
   /** A shared queue may pass a message, or a copy of it, on in the context of another one. */
   static of(message: Message): Attempt | undefined {
+    const own = (message as Delivered)[ATTEMPT];
+    if (own) return own;
+
     const current = currentAttempt.getStore();
-    const other = current?.message.id === message.id ? undefined : runningById.get(message.id);
-    return (message as Delivered)[ATTEMPT] ?? other ?? current;
+    if (current?.message.id === message.id) return current;
+    return running.findLast((attempt) => attempt.message.id === message.id) ?? current;
   }
 
   /** The attempt that limits the caller. A timer or a queue outlives an aborted attempt that has started it. */
@@ -100,8 +104,7 @@ export class Attempt {
 
   /** Rejects when the attempt is aborted, at the latest: a promise that hangs holds no slot. */
   async run<T>(work: () => Promise<T>, timeoutMs: number | undefined): Promise<T> {
-    const { id } = this.message;
-    runningById.set(id, this);
+    running.push(this);
 
     this.#timeoutMs = timeoutMs;
     const timer = timeoutMs && setTimeout(() => this.#timeOut(), timeoutMs);
@@ -118,7 +121,7 @@ export class Attempt {
     } finally {
       clearTimeout(timer);
       this.#timeoutMs = undefined;
-      if (runningById.get(id) === this) runningById.delete(id);
+      running.splice(running.indexOf(this), 1);
     }
   }
 

@@ -148,14 +148,14 @@ export class Consumer {
     this.#advance();
   }
 
-  async #handle(job: Job): Promise<void> {
-    const attempt = new Attempt(job.envelope, this.transport.logger);
-    this.#leases.add(job, attempt);
+  async #handle({ lease, envelope }: Job): Promise<void> {
+    const attempt = new Attempt(envelope, this.transport.logger);
+    this.#leases.add(lease, attempt);
     const outcome = await this.receiver.handlers.run(attempt);
-    this.#leases.remove(job);
+    this.#leases.remove(lease);
 
     const now = performance.now();
-    this.#scheduler.onHandlerEnd(job, outcome, now - attempt.startedAt);
+    this.#scheduler.onHandlerEnd(lease, outcome, now - attempt.startedAt);
     this.#advance(now);
   }
 }

@@ -7,7 +7,6 @@ const { Scheduler } = await import(new URL("consumer/scheduler.js", import.meta.
 
 const DONE = "null";
 const envelopes = (...ids) => ids.map((id) => ({ id, attempt: 1 }));
-const ids = (jobs) => jobs.map(({ id }) => id);
 const asked = ({ max, ahead }) => ({ max, ahead });
 const reported = ({ results }) => results.map(({ id, action }) => `${action} ${id}`);
 
@@ -15,9 +14,9 @@ const reported = ({ results }) => results.map(({ id, action }) => `${action} ${i
 function running({ handlerMs = 1, roundTripMs = 4, leaseMs = 30_000 } = {}) {
   const scheduler = new Scheduler(2, leaseMs);
   const [first] = scheduler.onResponse(scheduler.nextCall(-1000), envelopes("first"), -1000);
-  scheduler.onHandlerEnd(first, DONE, handlerMs);
+  scheduler.onHandlerEnd(first.lease, DONE, handlerMs);
   const [a, b] = scheduler.onResponse(scheduler.nextCall(-roundTripMs), envelopes("a", "b"), 0);
-  const end = (job, outcome = DONE) => scheduler.onHandlerEnd(job, outcome, handlerMs);
+  const end = (job, outcome = DONE) => scheduler.onHandlerEnd(job.lease, outcome, handlerMs);
   return { scheduler, a, b, end };
 }
 
@@ -37,7 +36,7 @@ test("one poll asks for the free slots, and nothing is fetched ahead before both
 
   const [a] = scheduler.onResponse(poll, envelopes("a"), 1);
   assert.deepEqual(asked(scheduler.nextCall(1)), { max: 2, ahead: 0 });
-  scheduler.onHandlerEnd(a, DONE, 1);
+  scheduler.onHandlerEnd(a.lease, DONE, 1);
   const report = scheduler.nextCall(2);
   assert.deepEqual([asked(report), reported(report)], [{ max: 1, ahead: 0 }, ["ack a"]]);
 });
@@ -65,10 +64,10 @@ test("waiting messages take free slots first, and count against those to fetch a
   assert.equal(scheduler.nextJob(1), undefined);
 
   end(b);
-  assert.equal(scheduler.nextJob(1).id, "d");
+  assert.equal(scheduler.nextJob(1).lease.id, "d");
   assert.deepEqual(asked(scheduler.nextCall(1)), { max: 0, ahead: 7 });
   end(c);
-  assert.equal(scheduler.nextJob(2).id, "e");
+  assert.equal(scheduler.nextJob(2).lease.id, "e");
   assert.deepEqual(asked(scheduler.nextCall(2)), { max: 0, ahead: 1 });
 });
 
@@ -99,7 +98,7 @@ test("a poll does not take the slots from messages that are on their way", () =>
 
   assert.equal(scheduler.nextCall(2), undefined);
   scheduler.onResponse(slow, envelopes("f"), 3);
-  assert.equal(scheduler.nextJob(3).id, "f");
+  assert.equal(scheduler.nextJob(3).lease.id, "f");
 });
 
 for (const [leaseMs, limitMs] of [
@@ -110,7 +109,7 @@ for (const [leaseMs, limitMs] of [
     const { scheduler, b, c, end } = waiting({ leaseMs });
     assert.equal(scheduler.nextReleaseAt, limitMs);
     end(b);
-    assert.equal(scheduler.nextJob(limitMs - 1).id, "d");
+    assert.equal(scheduler.nextJob(limitMs - 1).lease.id, "d");
     end(c);
     assert.equal(scheduler.nextJob(limitMs), undefined);
 
@@ -132,7 +131,7 @@ test("a message that arrives again while it runs or waits runs once, under its n
   end(c);
   end(d);
   const e = scheduler.nextJob(2);
-  assert.deepEqual([e.id, e.attempt, scheduler.nextJob(2)], ["e", 2, undefined]);
+  assert.deepEqual([e.lease.id, e.lease.attempt, scheduler.nextJob(2)], ["e", 2, undefined]);
   assert.equal(JSON.parse(scheduler.nextCall(2).results[0].json).attempt, 2);
 });
 
@@ -142,7 +141,7 @@ test("a shutdown releases what waits or still arrives, and asks for nothing", ()
   const d = scheduler.nextJob(1);
   const earlier = scheduler.nextCall(1);
   scheduler.stop();
-  assert.deepEqual(ids(scheduler.onResponse(earlier, envelopes("f"), 2)), []);
+  assert.deepEqual(scheduler.onResponse(earlier, envelopes("f"), 2), []);
   end(c);
   end(d);
 
@@ -170,7 +169,7 @@ test("the results of a failed call go first in the next one", () => {
 test("a call has at most 512 KiB of results, and asks for no messages while results are left", () => {
   const scheduler = new Scheduler(10, 30_000);
   const jobs = scheduler.onResponse(scheduler.nextCall(0), envelopes(..."abcdefghij"), 0);
-  for (const job of jobs) scheduler.onHandlerEnd(job, JSON.stringify("語".repeat(21_000)), 1);
+  for (const job of jobs) scheduler.onHandlerEnd(job.lease, JSON.stringify("語".repeat(21_000)), 1);
 
   const calls = [scheduler.nextCall(1), scheduler.nextCall(1)];
   assert.deepEqual(

@@ -20,7 +20,7 @@ export interface Lease {
 
 /** Most handlers end long before their first extension. So only those that a sweep finds get a timer. */
 export class Leases {
-  readonly #running = new Map<Lease, { attempt: Attempt; keeper?: AbortController }>();
+  readonly #running: { lease: Lease; attempt: Attempt; keeper?: AbortController }[] = [];
 
   constructor(
     private readonly transport: Transport,
@@ -29,25 +29,25 @@ export class Leases {
 
   /** The handlers that run. */
   get attempts(): Attempt[] {
-    return Array.from(this.#running.values(), ({ attempt }) => attempt);
+    return this.#running.map(({ attempt }) => attempt);
   }
 
   add(lease: Lease, attempt: Attempt): void {
-    this.#running.set(lease, { attempt });
+    this.#running.push({ lease, attempt });
   }
 
   remove(lease: Lease): void {
-    this.#running.get(lease)?.keeper?.abort();
-    this.#running.delete(lease);
+    const index = this.#running.findIndex((running) => running.lease === lease);
+    this.#running.splice(index, 1)[0]?.keeper?.abort();
   }
 
   /** Sweeps twice between two extensions, until the signal aborts. */
   async keepAll(signal: AbortSignal): Promise<void> {
     while (await sleep((this.seconds * 1000) / 6, signal)) {
-      for (const [lease, running] of this.#running) {
+      for (const running of this.#running) {
         if (running.keeper) continue;
         running.keeper = new AbortController();
-        void this.#keep(lease, running.attempt, running.keeper.signal);
+        void this.#keep(running.lease, running.attempt, running.keeper.signal);
       }
     }
   }

@@ -15,7 +15,8 @@ const MAX_WAIT_MS = 500;
 const SAMPLE_WEIGHT = 0.2;
 
 /** A message that this consumer has leased. */
-export interface Job extends Lease {
+export interface Job {
+  readonly lease: Lease;
   readonly envelope: Envelope;
 }
 
@@ -30,9 +31,9 @@ export interface ReceiveCall {
 
 export class Scheduler {
   readonly #maxWaitMs: number;
-  readonly #running = new Map<string, Job>();
+  readonly #running = new Map<string, Lease>();
   /** Oldest first. */
-  readonly #waiting = new Map<string, Job>();
+  #waiting: Job[] = [];
   #results: Result[] = [];
   #poll: ReceiveCall | undefined;
   readonly #reports = new Set<ReceiveCall>();
@@ -62,8 +63,8 @@ export class Scheduler {
 
   /** When the oldest waiting message is given back, unless it starts before. */
   get nextReleaseAt(): number | undefined {
-    const [oldest] = this.#waiting.values();
-    return oldest && oldest.receivedAt + this.#maxWaitMs;
+    const [oldest] = this.#waiting;
+    return oldest && oldest.lease.receivedAt + this.#maxWaitMs;
   }
 
   /** The next call to make, if any. It is in flight until `onResponse` or `onFailure`. */
@@ -73,13 +74,13 @@ export class Scheduler {
 
   /** The next waiting message to start, if a slot is free. Gives back those that have waited too long. */
   nextJob(now: number): Job | undefined {
-    for (const job of this.#waiting.values()) {
-      const isOverdue = now - job.receivedAt >= this.#maxWaitMs;
+    for (let job; (job = this.#waiting[0]);) {
+      const isOverdue = now - job.lease.receivedAt >= this.#maxWaitMs;
       if (!isOverdue && this.#freeSlots() === 0) break;
 
-      this.#waiting.delete(job.id);
+      this.#waiting.shift();
       if (!isOverdue) return this.#start(job);
-      this.#results.push(releaseOf(job));
+      this.#results.push(releaseOf(job.lease));
       this.#handlerMs = undefined;
     }
     return undefined;
@@ -93,15 +94,16 @@ export class Scheduler {
 
     const started: Job[] = [];
     envelopes.forEach((envelope, index) => {
-      const job = { id: envelope.id, attempt: envelope.attempt, receivedAt: now, envelope };
+      const { id, attempt } = envelope;
+      const job = { lease: { id, attempt, receivedAt: now }, envelope };
       // If it runs or waits already, its lease has expired, and this consumer has got the next one.
-      const running = this.#running.get(job.id);
-      this.#waiting.delete(job.id);
+      const running = this.#running.get(id);
+      if (attempt > 1) this.#waiting = this.#waiting.filter(({ lease }) => lease.id !== id);
 
-      if (running) running.attempt = job.attempt;
-      else if (this.#isStopping) this.#results.push(releaseOf(job));
+      if (running) running.attempt = attempt;
+      else if (this.#isStopping) this.#results.push(releaseOf(job.lease));
       else if (index < call.max) started.push(this.#start(job));
-      else this.#waiting.set(job.id, job);
+      else this.#waiting.push(job);
     });
     return started;
   }
@@ -111,17 +113,16 @@ export class Scheduler {
     if (keepResults) this.#results = call.results.concat(this.#results);
   }
 
-  onHandlerEnd(job: Job, outcome: Outcome, handlerMs: number): void {
-    this.#running.delete(job.id);
-    this.#results.push(resultOf(job, outcome));
+  onHandlerEnd(lease: Lease, outcome: Outcome, handlerMs: number): void {
+    this.#running.delete(lease.id);
+    this.#results.push(resultOf(lease, outcome));
     this.#handlerMs = average(this.#handlerMs, handlerMs);
   }
 
   /** Asks for nothing more, and gives back what waits or still arrives. */
   stop(): void {
     this.#isStopping = true;
-    for (const job of this.#waiting.values()) this.#results.push(releaseOf(job));
-    this.#waiting.clear();
+    for (const { lease } of this.#waiting.splice(0)) this.#results.push(releaseOf(lease));
   }
 
   #nextReport(startedAt: number): ReceiveCall | undefined {
@@ -156,7 +157,7 @@ export class Scheduler {
     if (this.#poll?.max === this.concurrency) return 0;
 
     const starts = Math.floor((this.concurrency * roundTripMs) / handlerMs) || 0;
-    return Math.min(Math.max(starts - this.#waiting.size - this.#askedFor("ahead"), 0), MAX_AHEAD);
+    return Math.min(Math.max(starts - this.#waiting.length - this.#askedFor("ahead"), 0), MAX_AHEAD);
   }
 
   #freeSlots(): number {
@@ -170,7 +171,7 @@ export class Scheduler {
   }
 
   #start(job: Job): Job {
-    this.#running.set(job.id, job);
+    this.#running.set(job.lease.id, job.lease);
     return job;
   }
 
