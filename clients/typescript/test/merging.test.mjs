@@ -9,6 +9,8 @@ import { deliver } from "message-hub/testing";
 
 import { deferred, fakeNode, hang, until } from "./support.mjs";
 
+const { Merger } = await import(new URL("transport/merger.js", import.meta.resolve("message-hub")));
+
 const MERGED = "/api/v1/messages/batch?independent=true";
 const ALONE = "/api/v1/messages";
 
@@ -192,14 +194,28 @@ test("a request that nobody waits for any more makes room for the next", async (
   assert.equal(await send(3), "id-3");
 });
 
-test("a send fails at once while 100,000 are queued, and not afterwards", async (t) => {
-  const { send } = await client(t, answer, { timeoutMs: 600_000 });
-  const queued = range(100_000).map((content) => send(content));
+for (const [limit, count, body] of [
+  ["100,000 sends", 100_000, "1"],
+  // With its context and two commas, each has 128 KiB.
+  ["512 MiB", 4096, "1".repeat((128 << 10) - 25)],
+]) {
+  test(`a send fails at once while ${limit} are queued, and not afterwards`, async (t) => {
+    const { url } = await fakeNode(t, () => [202, accepted(1)]);
+    const merger = new Merger();
+    const request = { method: "POST", target: "/messages", context: { idempotency_key: "k" }, body };
+    const start = () => merger.startAttempt({ node: url, token: "" }, request);
 
-  await assert.rejects(send("more"), { name: "NotAcceptedError", message: /queue is full/ });
-  await Promise.all(queued);
-  assert.equal(await send("later"), "id-later");
-});
+    const queued = range(count).map(start);
+    const refused = start();
+    for (const { cancel } of queued) cancel();
+
+    assert.match((await queued.at(-1).outcome).problem.detail, /behind earlier sends/);
+    const { problem, ...retry } = await refused.outcome;
+    assert.match(problem.detail, /queue is full/);
+    assert.deepEqual(retry, { mayHaveSucceeded: false });
+    assert.equal((await start().outcome).result.id, "id-1");
+  });
+}
 
 test("fake timers do not hold up a send", async (t) => {
   const { send } = await client(t);
