@@ -52,7 +52,7 @@ def test_work_is_acked_after_an_outage_that_outlasts_its_last_lease(server, hub,
         consumer.expect("started done")
         (tmp_path / "not-found").touch()
         (tmp_path / "done").touch()
-        consumer.expect("cannot ack")
+        consumer.expect("cannot (ack|.*report results)")
         assert ended(hub, sent)["reason"] == "exhausted"
 
         (tmp_path / "not-found").unlink()

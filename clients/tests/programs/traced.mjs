@@ -1,10 +1,12 @@
 // A shop and its mail service with OpenTelemetry. An order goes through the outbox table to the topic `orders`.
 
+import { createRequire } from "node:module";
+
 import { context, propagation, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
 import { W3CTraceContextPropagator } from "@opentelemetry/core";
 import { OTLPTraceExporter } from "@opentelemetry/exporter-trace-otlp-proto";
-import { UndiciInstrumentation } from "@opentelemetry/instrumentation-undici";
+import { HttpInstrumentation } from "@opentelemetry/instrumentation-http";
 import { SimpleSpanProcessor, TracerProvider } from "@opentelemetry/sdk-trace";
 import Fastify from "fastify";
 import Sqlite from "libsql";
@@ -14,7 +16,9 @@ const spanProcessors = [new SimpleSpanProcessor({ exporter: new OTLPTraceExporte
 trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors }));
 context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
 propagation.setGlobalPropagator(new W3CTraceContextPropagator());
-new UndiciInstrumentation().enable();
+new HttpInstrumentation({ disableIncomingRequestInstrumentation: true });
+// The instrumentation patches a module when it is next required.
+createRequire(import.meta.url)("node:http");
 
 const database = new SQLiteDatabase(new Sqlite("shop.db", { timeout: 30_000 }));
 const mail = new Hub({ service: "mail" });
