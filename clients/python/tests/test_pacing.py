@@ -72,9 +72,9 @@ def test_a_consumer_without_a_free_slot_or_a_result_makes_no_call():
 
 @pytest.mark.parametrize(
     ("handler_time", "round_trip", "ahead"),
-    [(QUICK, ROUND_TRIP, 8), (1 / 16, 60, 3), (1 / 8, 60, 0), (0, ROUND_TRIP, 1000)],
+    [(QUICK, ROUND_TRIP, 16), (1 / 16, 60, 6), (1 / 8, 60, 0), (0, ROUND_TRIP, 1000)],
 )
-def test_it_fetches_ahead_what_quick_handlers_start_in_a_round_trip(handler_time, round_trip, ahead):
+def test_it_fetches_ahead_what_quick_handlers_start_in_two_round_trips(handler_time, round_trip, ahead):
     pacer = running_b_and_c(handler_time, round_trip)
     end(pacer, "b", handler_time)
     assert asked(pacer.next_fetch()) == (1, ahead, ["ack b"])
@@ -84,7 +84,7 @@ def test_what_waits_takes_a_free_slot_first_and_counts_like_what_is_asked_for():
     pacer = with_e_and_f_waiting()
     end(pacer, "c")
     assert started(pacer) == "e"
-    assert asked(pacer.next_fetch()) == (0, 7, ["ack c"])
+    assert asked(pacer.next_fetch()) == (0, 15, ["ack c"])
 
     end(pacer, "d")
     assert started(pacer) == "f"
@@ -161,7 +161,7 @@ def test_a_failed_call_frees_its_slots_and_can_keep_its_results(keeps_reports, r
     pacer = running_b_and_c()
     end(pacer, "b")
     pacer.on_failure(pacer.next_fetch(), keeps_reports=keeps_reports)
-    assert asked(pacer.next_fetch()) == (1, 8, reports)
+    assert asked(pacer.next_fetch()) == (1, 16, reports)
 
 
 @pytest.mark.parametrize(

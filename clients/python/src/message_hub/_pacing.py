@@ -1,6 +1,6 @@
 """When a consumer calls the hub, what it asks for, and which message starts next. No I/O.
 
-It fetches ahead only what its handlers will start within about a round trip, so that it hides no work from
+It fetches ahead only what its handlers will start within two round trips, so that it hides no work from
 other consumers.
 """
 
@@ -16,6 +16,8 @@ _MAX_AHEAD = 1000
 _MAX_REPORTS = 1000
 _MAX_REPORT_BYTES = 512 << 10
 _MAX_REPORTING_CALLS = 2
+# With only one, the handlers run out of messages whenever a call is a little late.
+_ROUND_TRIPS_AHEAD = 2
 # A slower handler gets nothing ahead, and a longer round trip counts as this long.
 _QUICK_SECONDS = 0.1
 _MAX_WAIT_SECONDS = 0.5
@@ -128,7 +130,8 @@ class Pacer:
         if self._round_trip is None or self._handler_time is None or self._handler_time > _QUICK_SECONDS:
             return 0
         # A coarse clock can measure no time at all.
-        needed = int(self._concurrency * self._round_trip / max(self._handler_time, 1e-6))
+        rate = self._concurrency / max(self._handler_time, 1e-6)
+        needed = int(rate * _ROUND_TRIPS_AHEAD * self._round_trip)
         coming = len(self._waiting) + sum(fetch.ahead for fetch in self._in_flight)
         return max(0, min(needed - coming, _MAX_AHEAD))
 
