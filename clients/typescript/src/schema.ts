@@ -133,7 +133,7 @@ export interface components {
       /** @description Their ids. */
       ids: string[];
     };
-    /** @description The result for one message of a batch of acks: delivered, or its problem. */
+    /** @description What became of one ack, nack or release among several: the message after it, or its problem. */
     AckBatchItem: components["schemas"]["LeaseView"] | components["schemas"]["Problem"];
     /** @description The result of a batch of acks. */
     AckBatchView: {
@@ -2118,7 +2118,7 @@ export interface components {
        */
       messages?: number | null;
     };
-    /** @description A message after an ack, a nack or an extension of its lease. */
+    /** @description A message after an ack, a nack, a release or an extension of its lease. */
     LeaseView: {
       /**
        * Format: uuid
@@ -2137,7 +2137,7 @@ export interface components {
       retry_at?: string | null;
       /** @description After an extension: the message's saga waits only for this attempt to end, and then compensates for this cause. Stop the work if you can, and ack or nack the message. */
       saga_cause?: (string | null) & (components["schemas"]["SagaCause"] | unknown);
-      /** @description `delivered` after an ack, `retrying` or `dead_letter` after a nack, `delivering` after an extension. */
+      /** @description `delivered` after an ack, `retrying` or `dead_letter` after a nack, `pending` or `retrying` after a release, and `delivering` after an extension. */
       status: string & (components["schemas"]["MessageStatus"] | unknown);
       /** @description After an ack: what its sender will not get, such as a reply for which its saga has no room. */
       warnings?: string[];
@@ -2892,17 +2892,24 @@ export interface components {
     ReceiveInput: {
       /**
        * Format: int32
+       * @description Most further messages, which may wait for a moment until a handler is free; default 0. They follow the first `max`, and the hub gives only such as can afford to lose a retry in your crash.
+       */
+      ahead?: number | null;
+      /**
+       * Format: int32
        * @description How long no other consumer gets them; default 30. `extend` gives more time.
        */
       lease_seconds?: number | null;
       /**
        * Format: int32
-       * @description Most messages; default 1. A response has at most 16 MiB of content and metadata.
+       * @description Most messages that you start at once; default 1. A response has at most 16 MiB of content and metadata.
        */
       max?: number | null;
+      /** @description What became of earlier messages. The hub stores these first, and then does not wait. */
+      results?: components["schemas"]["ResultInput"][] | null;
       /**
        * Format: int32
-       * @description How long to wait for the first message; default 0.
+       * @description How long to wait for the first message; default 0. A call with `results`, or with `max` 0, never waits.
        */
       wait_seconds?: number | null;
     };
@@ -2910,6 +2917,8 @@ export interface components {
     ReceivedBatch: {
       /** @description Empty if no message became due in time. */
       messages: components["schemas"]["ReceivedMessage"][];
+      /** @description One for each of the request's `results`, in order. */
+      results?: components["schemas"]["AckBatchItem"][];
     };
     /** @description A message under a lease: the body that a push would send, with the end of the lease. */
     ReceivedMessage: {
@@ -3165,6 +3174,43 @@ export interface components {
       service: string;
       /** @description The topic. */
       topic: string;
+    };
+    /**
+     * @description What a consumer does with a message. `release`: it has not begun the work.
+     * @enum {string}
+     */
+    ResultAction: "ack" | "nack" | "release";
+    /** @description An ack, a nack or a release. It has only the fields of its action, which mean what they do in that call. */
+    ResultInput: {
+      /** @description What to do with it. */
+      action: components["schemas"]["ResultAction"];
+      /**
+       * Format: int32
+       * @description The `attempt` of the message as you received it.
+       */
+      attempt: number;
+      /**
+       * Format: int32
+       * @description For a nack: the time until the retry.
+       */
+      delay_seconds?: number | null;
+      /**
+       * Format: uuid
+       * @description The message.
+       */
+      id: string;
+      /** @description For a nack: what went wrong. */
+      reason?: string | null;
+      /** @description For a nack: no retry can succeed. */
+      reject?: boolean | null;
+      /** @description For an ack: any JSON of at most 64 KiB. */
+      reply?: unknown;
+      /** @description For an ack: the work has a result that cannot be sent. */
+      reply_dropped?: boolean | null;
+      /** @description For a nack: the delay uses no retry. */
+      snooze?: boolean | null;
+      /** @description For a nack: what the header `Hub-Unreadable` says. */
+      unreadable?: components["schemas"]["UnreadablePart"] | null;
     };
     /** @description The result of resuming a cluster. */
     ResumeView: {
@@ -4874,6 +4920,11 @@ export interface components {
        */
       leader: number;
     };
+    /**
+     * @description What a consumer cannot read. `type`: it has no handler. `content`: that does not fit the handler.
+     * @enum {string}
+     */
+    UnreadablePart: "type" | "content";
     /** @description Which versions the nodes may run, and what remains of an upgrade. */
     UpgradeView: {
       /** @description Present while a cluster that began with version 0.1 keeps all dead letters. Finishing the upgrade ends that, even if the two versions are the same. */

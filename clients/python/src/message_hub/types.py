@@ -756,16 +756,6 @@ class QuorumView(TypedDict):
     safe: bool
 
 
-class ReceiveInput(TypedDict):
-    """
-    How many messages to receive, and for how long.
-    """
-
-    lease_seconds: NotRequired[int | None]
-    max: NotRequired[int | None]
-    wait_seconds: NotRequired[int | None]
-
-
 class RelayReportInput(TypedDict):
     """
     The state of one relay or bridge. It holds nothing of what the rows say.
@@ -857,6 +847,9 @@ class RestrictedSubscription(TypedDict):
 
     service: str
     topic: str
+
+
+ResultAction: TypeAlias = Literal['ack', 'nack', 'release']
 
 
 class ResumeView(TypedDict):
@@ -1425,6 +1418,9 @@ class TransferView(TypedDict):
 
     group: Group | str
     leader: int
+
+
+UnreadablePart: TypeAlias = Literal['type', 'content']
 
 
 class UpgradeView(TypedDict):
@@ -2065,7 +2061,7 @@ class JobView(TypedDict):
 
 class LeaseView(TypedDict):
     """
-    A message after an ack, a nack or an extension of its lease.
+    A message after an ack, a nack, a release or an extension of its lease.
     """
 
     id: str
@@ -2218,6 +2214,23 @@ class RegistrationInput(TypedDict):
     transactions: NotRequired[TransactionsInput | None]
     url: NotRequired[str | None]
     version: NotRequired[str | None]
+
+
+class ResultInput(TypedDict):
+    """
+    An ack, a nack or a release. It has only the fields of its action, which mean what they do in that call.
+    """
+
+    action: ResultAction
+    attempt: int
+    delay_seconds: NotRequired[int | None]
+    id: str
+    reason: NotRequired[str | None]
+    reject: NotRequired[bool | None]
+    reply: NotRequired[Any]
+    reply_dropped: NotRequired[bool | None]
+    snooze: NotRequired[bool | None]
+    unreadable: NotRequired[UnreadablePart | None]
 
 
 class RevocationPage(TypedDict):
@@ -2779,6 +2792,18 @@ class MessageView(TypedDict):
     waiting_for: NotRequired[WaitingFor | None]
 
 
+class ReceiveInput(TypedDict):
+    """
+    How many messages to receive, and for how long.
+    """
+
+    ahead: NotRequired[int | None]
+    lease_seconds: NotRequired[int | None]
+    max: NotRequired[int | None]
+    results: NotRequired[list[ResultInput] | None]
+    wait_seconds: NotRequired[int | None]
+
+
 class ReceivedMessage(TypedDict):
     """
     A message under a lease: the body that a push would send, with the end of the lease.
@@ -2952,3 +2977,4 @@ class ReceivedBatch(TypedDict):
     """
 
     messages: list[ReceivedMessage]
+    results: NotRequired[list[AckBatchItem]]
