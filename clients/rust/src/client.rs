@@ -2,23 +2,24 @@
 //! writes.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::Full;
 use hub_types::backoff::Backoff;
-use hub_types::error::{chain, code};
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, IF_MATCH, RETRY_AFTER};
+use hub_types::error::code;
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, IF_MATCH};
 use hyper::{HeaderMap, Method, Request};
 use url::Url;
 
 use super::credentials::{Credentials, TokenLookup};
+use super::exchange::{NodeOutcome, exchange};
+use super::merged_request::Part;
+use super::merger::{Attempt, Mergers};
 use super::options::Connector;
 use super::{Answer, Call, Error, Problem, source};
-
-/// Largest answer that is read, in bytes. A page of 500 large messages fits.
-const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// The longest that the hub waits before it answers.
 const MAX_SERVER_WAIT: Duration = Duration::from_secs(60);
@@ -39,6 +40,9 @@ pub struct Client {
     on_retry: Option<fn(&str)>,
     retry_policy: RetryPolicy,
     headers: HeaderMap,
+    /// Shared with its clones.
+    mergers: Arc<Mergers>,
+    merges: bool,
 }
 
 /// How far a write goes that has no definite answer yet.
@@ -50,16 +54,6 @@ enum RetryPolicy {
     OncePerNode,
     /// To no further node once one may have got it.
     Never,
-}
-
-/// The result of a call to one node.
-enum NodeOutcome {
-    Done(Answer),
-    Problem(Box<Problem>),
-    /// Nothing was sent.
-    NotSent(String),
-    /// The request was sent, but no answer came.
-    Lost(String),
 }
 
 /// The result of asking every node once.
@@ -137,12 +131,6 @@ fn describe_unknown_outcome(lost: &str, problem: &Problem) -> String {
     )
 }
 
-/// `Retry-After` in milliseconds, as a proxy sends it. The hub also writes the wait into the problem.
-fn retry_after_ms(headers: &HeaderMap) -> Option<u64> {
-    let seconds: u64 = headers.get(RETRY_AFTER)?.to_str().ok()?.trim().parse().ok()?;
-    Some(seconds.saturating_mul(1_000))
-}
-
 impl Client {
     pub(super) fn new(
         urls: Vec<Url>,
@@ -158,6 +146,8 @@ impl Client {
             on_retry: None,
             retry_policy: RetryPolicy::UntilTimeout,
             headers: HeaderMap::new(),
+            mergers: Arc::default(),
+            merges: false,
         }
     }
 
@@ -368,33 +358,32 @@ impl Client {
             return Ok(NodeOutcome::NotSent(format!("{url}: not asked, since the timeout has passed")));
         }
         let share = left.div_f64(nodes_left.max(1) as f64);
-        let request = match self.request(call, url, key).await {
+        let authorization = match self.credentials.header(url).await {
             Err(Error::Unreachable { last, .. }) => return Ok(NodeOutcome::NotSent(last)),
-            request => request?,
+            authorization => authorization?,
         };
-        let exchange = async {
-            let response = match self.connector.request(request).await {
-                Ok(response) => response,
-                Err(error) if error.is_connect() => {
-                    return NodeOutcome::NotSent(format!("{url}: {}", chain(&error)));
+
+        let began = source::instant();
+        let message = call.body.as_ref().filter(|_| self.merges);
+        let _permit = match message.and_then(|message| Part::new(message, key, &self.headers)) {
+            Some(part) => {
+                let merger = self.mergers.get(&self.connector, (url.clone(), authorization.clone()));
+                match merger.attempt(part, share).await {
+                    Attempt::Ended(outcome) => return Ok(outcome),
+                    Attempt::Alone(permit) => permit.map(|permit| (merger, permit)),
                 }
-                Err(error) => return NodeOutcome::Lost(format!("{url}: {}", chain(&error))),
-            };
-            let (head, body) = response.into_parts();
-            let body = match Limited::new(body, MAX_RESPONSE_BYTES).collect().await {
-                Ok(body) => body.to_bytes(),
-                Err(error) => return NodeOutcome::Lost(format!("{url}: {}", chain(&*error))),
-            };
-            if head.status.is_success() {
-                NodeOutcome::Done(Answer { status: head.status, headers: head.headers, body })
-            } else {
-                let problem = Problem::parse(head.status.as_u16(), &body);
-                let retry_after_ms = problem.retry_after_ms.or_else(|| retry_after_ms(&head.headers));
-                NodeOutcome::Problem(Box::new(Problem { retry_after_ms, ..problem }))
             }
+            None => None,
         };
-        let late = || NodeOutcome::Lost(format!("{url}: no answer within {:.1} s", share.as_secs_f64()));
-        Ok(tokio::time::timeout(share, exchange).await.unwrap_or_else(|_| late()))
+
+        let request = self.authorized_request(call, url, key, authorization)?;
+        let timeout = share.saturating_sub(source::instant().saturating_duration_since(began));
+        Ok(exchange(&self.connector, url, request, timeout).await)
+    }
+
+    /// The same client, whose calls are sends that may share a request.
+    pub(super) fn merging(&self) -> Self {
+        Self { merges: true, ..self.clone() }
     }
 
     pub(super) const fn connector(&self) -> &Connector {
@@ -407,12 +396,22 @@ impl Client {
         url: &Url,
         key: &str,
     ) -> Result<Request<Full<Bytes>>, Error> {
+        self.authorized_request(call, url, key, self.credentials.header(url).await?)
+    }
+
+    fn authorized_request(
+        &self,
+        call: &Call,
+        url: &Url,
+        key: &str,
+        authorization: Option<HeaderValue>,
+    ) -> Result<Request<Full<Bytes>>, Error> {
         let target = format!("{}{}", url.as_str().trim_end_matches('/'), call.path);
         let mut request = Request::builder()
             .method(call.method.clone())
             .uri(target)
             .header(ACCEPT, "application/json, application/problem+json");
-        if let Some(authorization) = self.credentials.header(url).await? {
+        if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
         for (name, value) in &self.headers {

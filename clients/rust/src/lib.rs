@@ -10,6 +10,9 @@ mod client;
 mod credentials;
 mod download;
 mod error;
+mod exchange;
+mod merged_request;
+mod merger;
 mod messages;
 mod options;
 pub mod source;
@@ -27,11 +30,11 @@ pub use hub_types::cluster::{
 };
 pub use hub_types::consumer::{
     AckBatchInput, AckBatchItem, AckBatchView, AckInput, ExtendInput, LeaseView, NackInput, ReceiveInput,
-    ReceivedBatch, ReceivedMessage,
+    ReceivedBatch, ReceivedMessage, ResultInput,
 };
 pub use hub_types::enums::{
     BodyFormat, DeliveryMode, Group, HealthCheckKind, JobAction, KeyForm, KeyOrdering, OutOfOrder,
-    SagaResolution,
+    ResultAction, SagaResolution, UnreadablePart,
 };
 pub use hub_types::id::MessageId;
 pub use hub_types::job::{JobFilter, JobInput};

@@ -53,11 +53,17 @@ impl Messages<'_> {
     /// Sends a message to its target or its topic. With `check`, the hub holds it until
     /// [`confirm`](Self::confirm).
     ///
+    /// Sends that overlap share requests, also those of the client's clones. Each keeps its own key, timeout
+    /// and result.
+    ///
     /// The repeat of a message that has ended and is deleted has `deleted`, and the status of the first
     /// response.
     pub async fn send(self, message: &MessageInput) -> Result<AcceptedView, MessageError> {
-        let query = if message.check.is_some() { "?hold=true" } else { "" };
-        Ok(self.client.send(post(format!("{MESSAGES}{query}"), message)?).await?.json()?)
+        let answer = match message.check {
+            Some(_) => self.client.send(post(format!("{MESSAGES}?hold=true"), message)?).await,
+            None => self.client.merging().send(post(MESSAGES.to_owned(), message)?).await,
+        };
+        Ok(answer?.json()?)
     }
 
     /// Sends a message, and waits up to 60 seconds for its reply. If the time runs out, the result has no
@@ -88,15 +94,23 @@ impl Messages<'_> {
         Ok(())
     }
 
-    /// Leases messages of a pull service.
+    /// Leases messages of a pull service. To report `results` with it, use [`Self::report_and_receive`].
     pub async fn receive(
         self,
         service: &str,
         input: &ReceiveInput,
     ) -> Result<Vec<ReceivedMessage<'static>>, MessageError> {
+        Ok(self.report_and_receive(service, input).await?.messages)
+    }
+
+    /// Like [`Self::receive`], but also returns what became of each of the input's `results`.
+    pub async fn report_and_receive(
+        self,
+        service: &str,
+        input: &ReceiveInput,
+    ) -> Result<ReceivedBatch<'static>, MessageError> {
         let call = post(format!("/api/v1/services/{}/receive", segment(service)), input)?;
-        let response = self.waiting(input.wait_seconds.unwrap_or(0)).send(call).await?;
-        Ok(response.json::<ReceivedBatch<'static>>()?.messages)
+        Ok(self.waiting(input.wait_seconds.unwrap_or(0)).send(call).await?.json()?)
     }
 
     /// Reports that the work on a leased message is done.
