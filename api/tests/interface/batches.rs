@@ -166,3 +166,35 @@ async fn foreign_senders_are_refused_one_by_one() {
     let call = Call::post(BATCH).token(&token("clerk", &[Scope::MessagesSend])).json(&body);
     assert_eq!(codes(&rig.call(call).await.expect(422).json()), ["HUB-1105", "ok"]);
 }
+
+#[tokio::test]
+async fn independent_messages_share_no_refusal_key_or_trace() {
+    let rig = harness().await;
+    let mut ordered = item("stock");
+    ordered["ordering_key"] = "tray-1".into();
+    let contexts = json!([{}, {}, {"idempotency_key": "k".repeat(256)}, {"correlation_id": "own"}]);
+    let body =
+        json!({"messages": [ordered, item("nobody"), item("stock"), item("stock")], "contexts": contexts});
+    let call = Call::post(&format!("{BATCH}?independent=true"))
+        .admin()
+        .header("idempotency-key", "shared")
+        .header("hub-correlation-id", "shared")
+        .header("traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01");
+
+    let response = rig.call(call.json(&body)).await.expect(200).json();
+
+    assert_eq!(codes(&response), ["ok", "HUB-1202", "HUB-1003", "ok"]);
+    assert!(response["results"][1]["cure"].is_string(), "{response}");
+    let stored = rig.fakes.store.taken.lock().clone();
+    assert!(stored.iter().all(|message| message.idempotency.is_none() && message.traceparent.is_none()));
+    let correlation_ids: Vec<_> = stored.iter().map(|message| message.correlation_id.as_deref()).collect();
+    assert_eq!(correlation_ids, [None, Some("own")]);
+}
+
+#[tokio::test]
+async fn independent_messages_cannot_be_atomic() {
+    let call =
+        Call::post(&format!("{BATCH}?independent=true&atomic=true")).admin().json(&json!([item("stock")]));
+
+    harness().await.call(call).await.expect(400);
+}

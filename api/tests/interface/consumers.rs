@@ -230,3 +230,77 @@ async fn a_correction_must_have_the_target_and_the_key_of_its_original() {
 
     assert_eq!(response.expect(422).pointers(), ["/target_service", "/ordering_key"]);
 }
+
+/// The status of each result, or the code of its problem.
+fn outcomes(response: &Value) -> Vec<&str> {
+    let results = response["results"].as_array().unwrap();
+    results.iter().map(|one| one["code"].as_str().or(one["status"].as_str()).unwrap()).collect()
+}
+
+#[tokio::test]
+async fn one_call_stores_each_valid_result_and_receives() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let mut ids = Vec::new();
+    for _ in 0..7 {
+        ids.push(send(&harness, json!({"target_service": "printer", "keep_reply": true})).await);
+    }
+    call_as(&harness, "printer", RECEIVE, &json!({"max": 6})).await.expect(200);
+    let foreign = send(&harness, json!({"target_service": "stock"})).await;
+
+    let results = json!([
+        {"id": ids[0], "attempt": 1, "action": "ack", "reply": {"pages": 12}},
+        {"id": ids[1], "attempt": 1, "action": "nack", "delay_seconds": -1},
+        {"id": ids[2], "attempt": 1, "action": "nack", "unreadable": null},
+        {"id": ids[3], "attempt": 1, "action": "nack", "reject": true},
+        {"id": ids[4], "attempt": 1, "action": "release"},
+        {"id": ids[4], "attempt": 1, "action": "nack"},
+        {"id": ids[5], "attempt": 1, "action": "ack", "reply": "x".repeat(64 << 10)},
+        {"id": foreign, "attempt": 1, "action": "ack"},
+        7,
+    ]);
+    let response =
+        call_as(&harness, "printer", RECEIVE, &json!({"results": results})).await.expect(200).json();
+
+    let expected = [
+        "delivered",
+        "HUB-1003",
+        "retrying",
+        "dead_letter",
+        "pending",
+        "HUB-1203",
+        "HUB-1004",
+        "HUB-1201",
+        "HUB-1003",
+    ];
+    assert_eq!(outcomes(&response), expected);
+    assert_eq!(response["results"][1]["message_id"], ids[1]);
+    assert_eq!(response["results"][1]["errors"][0]["pointer"], "/results/1/delay_seconds");
+    assert_eq!(response["messages"][0]["id"], ids[6]);
+    let acked = harness.call(Call::get(&format!("/api/v1/messages/{}", ids[0])).admin()).await.json();
+    assert_eq!(acked["reply"]["body"], json!({"pages": 12}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_with_results_or_without_a_free_handler_never_waits() {
+    let (harness, path) = received(json!({})).await;
+    let result = json!({"id": path.rsplit('/').next(), "attempt": 1, "action": "ack"});
+
+    for body in [json!({"wait_seconds": 60, "results": [result]}), json!({"wait_seconds": 60, "max": 0})] {
+        let call = call_as(&harness, "printer", RECEIVE, &body);
+        tokio::time::timeout(std::time::Duration::from_secs(59), call).await.unwrap().expect(200);
+    }
+}
+
+#[tokio::test]
+async fn results_count_after_their_service_has_stopped_pulling() {
+    let (harness, path) = received(json!({})).await;
+    let push = json!({"url": "http://printer.example:8080", "name": "printer", "delivery": {"mode": "push"}});
+    harness.call(Call::post("/api/v1/services/register").admin().json(&push)).await.expect(200);
+    call_as(&harness, "printer", RECEIVE, &json!({})).await.rejected(code::WRONG_MODE);
+
+    let result = json!({"id": path.rsplit('/').next(), "attempt": 1, "action": "ack"});
+    let response =
+        call_as(&harness, "printer", RECEIVE, &json!({"results": [result]})).await.expect(200).json();
+
+    assert_eq!(outcomes(&response), ["delivered"]);
+}

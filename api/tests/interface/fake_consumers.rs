@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use hub_core::delivery::{Ack, Claim, ConsumerLease, Nack, RetryPolicy, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, Claim, RetryPolicy, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{
     BlockedKey, BlockedKeyCount, ClaimHolder, ClaimSummary, Cursor, Page, Record, Status, Summary,
 };
 use hub_core::port::{
     AcceptRefusal, AckOutcome, Claimed, Consistency, ConsumerQueue, Consumers, MessageWatcher, Receive,
-    StoreError, StoreListener, Take,
+    ReturnedLease, StoreError, StoreListener, Take,
 };
 
 use crate::fakes::FakeStore;
@@ -162,14 +162,17 @@ impl Consumers for FakeConsumers {
         ConsumerQueue::ack(self, acks.into_iter().map(|(ack, _)| ack).collect(), deadline).await
     }
 
-    async fn nack(
+    async fn return_leases(
         &self,
-        lease: ConsumerLease,
-        summary: &Summary,
-        nack: Nack,
+        leases: Vec<ReturnedLease>,
         _: Instant,
-    ) -> Result<Option<SettleOutcome>, StoreError> {
-        Ok(Some(lease.nack(nack, &RetryPolicy::default(), 1, summary.created_at, |_| 0).outcome))
+    ) -> Result<Vec<Option<SettleOutcome>>, StoreError> {
+        let outcome = |ReturnedLease { lease, summary, nack }| {
+            let settle =
+                |nack| lease.nack(nack, &RetryPolicy::default(), 1, summary.created_at, |_| 0).outcome;
+            Some(nack.map_or(SettleOutcome::Released, settle))
+        };
+        Ok(leases.into_iter().map(outcome).collect())
     }
 }
 

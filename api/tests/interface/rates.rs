@@ -229,3 +229,17 @@ async fn what_may_change_or_is_about_to_go_is_not_kept() {
     harness.call(Call::get(old.header("location").unwrap()).admin()).await.expect(200);
     assert_eq!(kept(), [Duration::from_secs(10)], "not longer than the store keeps it");
 }
+
+#[tokio::test]
+async fn independent_messages_get_what_is_left_of_a_limit() {
+    for (caller, target, expected) in
+        [(2, 0, ["ok", "ok", "HUB-1210", "HUB-1210"]), (0, 2, ["ok", "ok", "HUB-1210", "ok"])]
+    {
+        let rig = harness(caller, target).await;
+
+        let response = rig.batch("?independent=true", &[("stock", 3), ("story", 1)]).await.expect(200);
+
+        assert_eq!(codes(&response), expected);
+        assert!(response.json()["results"][2]["retry_after_ms"].is_u64());
+    }
+}

@@ -5,6 +5,7 @@
 //! A test builds a fresh [`Harness`] for each of [`cases`] and runs it there.
 
 mod accept;
+mod ahead;
 mod archive;
 mod audit;
 mod backfills;
@@ -189,6 +190,9 @@ pub fn cases() -> Vec<Case> {
         settle::buries,
         settle::counts,
         leases::a_taken_message_is_leased_to_one_consumer_until_its_ack,
+        ahead::a_take_ends_before_more_urgent_messages_than_start_at_once,
+        ahead::a_size_limits_only_what_is_fetched_ahead,
+        ahead::a_take_for_several_tenants_has_the_same_limits,
         leases::a_take_stops_at_its_byte_limit_but_gets_at_least_one_message,
         leases::a_claim_stops_at_the_bytes_of_each_target_and_at_their_sum,
         leases::an_expired_lease_counts_as_a_retry_and_its_ack_still_counts,

@@ -238,8 +238,10 @@ async fn end_leases(
             if !seen.insert(id) {
                 return Err(lease_lost(id, attempt));
             }
+            let released =
+                if summary.retry_count == 0 { MessageStatus::Pending } else { MessageStatus::Retrying };
             leases.push(ReturnedLease { lease, summary, nack });
-            Ok((id, attempt))
+            Ok((id, attempt, released))
         }));
     }
 
@@ -249,11 +251,11 @@ async fn end_leases(
         hub.store_call(deadline, hub.consumers.return_leases(leases, deadline)).await?
     };
     let mut outcomes = outcomes.into_iter();
-    let mut view = |(id, attempt)| match outcomes.next().ok_or_else(Problem::internal)? {
+    let mut view = |(id, attempt, released)| match outcomes.next().ok_or_else(Problem::internal)? {
         Some(SettleOutcome::RetryAt { at, .. }) => {
             Ok(LeaseView { retry_at: Some(at), ..LeaseView::new(id, MessageStatus::Retrying) })
         }
-        Some(SettleOutcome::Released) => Ok(LeaseView::new(id, MessageStatus::Pending)),
+        Some(SettleOutcome::Released) => Ok(LeaseView::new(id, released)),
         Some(_) => Ok(LeaseView::new(id, MessageStatus::DeadLetter)),
         None => Err(lease_lost(id, attempt)),
     };

@@ -85,8 +85,8 @@ pub struct LeaseView {
     /// Its id.
     #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
     pub id: MessageId,
-    /// `delivered` after an ack, `retrying` or `dead_letter` after a nack, `pending` after a release, and
-    /// `delivering` after an extension.
+    /// `delivered` after an ack, `retrying` or `dead_letter` after a nack, `pending` or `retrying` after a
+    /// release, and `delivering` after an extension.
     #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::MessageStatus))]
     pub status: MessageStatus,
     /// When the retry is due.

@@ -6,8 +6,9 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use hub_core::backlog::BacklogLimits;
 use hub_core::control::{RestoreHold, State};
+use hub_core::delivery::ConsumerLease;
 use hub_core::id::{MessageId, NodeId};
-use hub_core::message::Status;
+use hub_core::message::{NewMessage, Status};
 use hub_core::port::{AcceptMode, Consistency, MessageStore, ProposeError, StoreListener};
 use hub_core::registry::HealthCheck;
 use hub_core::stats::{Query, Range, Recorder};
@@ -86,6 +87,7 @@ impl Harness {
             .receive(Receive {
                 target: "printer".parse().unwrap(),
                 count: 1,
+                ahead: 0,
                 lease: LEASE,
                 timeout: LEASE,
                 is_long_poll: true,
@@ -116,11 +118,24 @@ impl Harness {
         assert_eq!(outcomes.unwrap(), [AckOutcome::Delivered]);
     }
 
+    async fn nack(&self, lease: ConsumerLease, summary: Summary, nack: Nack) -> Option<SettleOutcome> {
+        let returned = ReturnedLease { lease, summary, nack: Some(nack) };
+        self.manager.return_leases(vec![returned], self.embedded.deadline()).await.unwrap().remove(0)
+    }
+
+    /// The ids of what a consumer gets that starts one message at once, and asks for ten more.
+    async fn receive_ahead(&self) -> Vec<MessageId> {
+        let (target, wait) = ("printer".parse().unwrap(), Box::pin(ready(())));
+        let receive =
+            Receive { target, count: 1, ahead: 10, lease: LEASE, timeout: LEASE, is_long_poll: false, wait };
+        self.manager.receive(receive).await.unwrap().iter().map(|one| one.message.id).collect()
+    }
+
     async fn nack_new_message(&self, delay: Option<Duration>) -> MessageId {
         let (id, summary) = self.lease_new_message().await;
         let lease = ConsumerLease::find(id, &summary, 1).unwrap();
         let nack = Nack { delay, ..Nack::default() };
-        self.manager.nack(lease, &summary, nack, self.embedded.deadline()).await.unwrap().unwrap();
+        self.nack(lease, summary, nack).await.unwrap();
         id
     }
 
@@ -267,7 +282,7 @@ async fn the_poll_wakes_a_consumer_for_a_retry_that_becomes_due() {
         .unwrap();
     let lease = ConsumerLease::find(id, &summary, 1).unwrap();
     let nack = Nack { delay: Some(LEASE), ..Nack::default() };
-    let outcome = manager.nack(lease, &summary, nack, embedded.deadline()).await.unwrap();
+    let outcome = harness.nack(lease, summary, nack).await;
     assert_eq!(outcome, Some(SettleOutcome::RetryAt { at: embedded.clock.now().plus(LEASE), counted: true }));
 
     // The wait is first polled after the consumer has found nothing.
@@ -305,7 +320,7 @@ async fn a_publication_waits_while_this_node_lags_and_is_a_dead_letter_once_a_se
 async fn a_nacked_message_is_retried_before_it_expires_unless_the_consumer_names_a_longer_delay() {
     for (delay, is_in_time) in [(None, true), (Some(Duration::from_secs(200)), false)] {
         let harness = Harness::new().await;
-        let Harness { embedded, manager, .. } = &harness;
+        let embedded = &harness.embedded;
         harness.register(|printer| (printer.retry.base_ms, printer.retry.cap_ms) = (u32::MAX, u32::MAX));
         let expires_at = embedded.clock.now().plus(Duration::from_secs(100));
         let mut message = embedded.message("printer");
@@ -316,10 +331,9 @@ async fn a_nacked_message_is_retried_before_it_expires_unless_the_consumer_names
         let summary = summaries.unwrap().remove(0).unwrap();
 
         let lease = ConsumerLease::find(id, &summary, 1).unwrap();
-        let outcome =
-            manager.nack(lease, &summary, Nack { delay, ..Nack::default() }, embedded.deadline()).await;
+        let outcome = harness.nack(lease, summary, Nack { delay, ..Nack::default() }).await;
 
-        let Ok(Some(SettleOutcome::RetryAt { at, .. })) = outcome else { panic!("{outcome:?}") };
+        let Some(SettleOutcome::RetryAt { at, .. }) = outcome else { panic!("{outcome:?}") };
         assert_eq!(at < expires_at, is_in_time);
     }
 }
@@ -355,4 +369,31 @@ async fn a_recovery_makes_nacked_messages_due_without_using_a_retry_unless_they_
     assert_eq!(harness.control.call_count(), 2, "the report that failed was repeated");
     assert_eq!(harness.receive().await, None);
     assert_eq!(harness.embedded.record(delayed).await.retry_count, 1);
+}
+
+#[tokio::test]
+async fn a_message_that_may_not_wait_is_among_those_that_start_at_once() {
+    let harness = Harness::new().await;
+    let first = harness.send().await;
+    let last_attempt = NewMessage { max_retries: Some(0), ..harness.embedded.message("printer") };
+    let last_attempt = harness.embedded.accept(last_attempt).await;
+
+    assert_eq!(harness.receive_ahead().await, [last_attempt, first]);
+}
+
+#[tokio::test]
+async fn a_service_without_retries_or_with_a_limit_for_tenants_gets_nothing_ahead() {
+    let changes: [fn(&mut Service); 2] = [
+        |printer| printer.retry.max_retries = Some(0),
+        |printer| printer.delivery.tenant_concurrency = Some(5),
+    ];
+    for change in changes {
+        let harness = Harness::new().await;
+        harness.register(change);
+        let ids = [harness.send().await, harness.send().await, harness.send().await];
+
+        assert_eq!(harness.receive_ahead().await, ids[..1]);
+        harness.register(|_| {});
+        assert_eq!(harness.receive_ahead().await, ids[1..]);
+    }
 }
