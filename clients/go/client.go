@@ -105,6 +105,8 @@ func NewClient(config Config) (*Client, error) {
 		TLSHandshakeTimeout: connectTimeout,
 		MaxIdleConnsPerHost: 100,
 		IdleConnTimeout:     30 * time.Second,
+		// Compressing received messages would cost the hub and the client a quarter more processor time.
+		DisableCompression: true,
 	}
 	if config.WrapTransport != nil {
 		if transport = config.WrapTransport(transport); transport == nil {
