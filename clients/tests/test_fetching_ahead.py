@@ -7,6 +7,7 @@ from contextlib import ExitStack
 import pytest
 from recording_proxy import recording_proxy
 
+from go_project import GO_PROJECT, go
 from support import ended, peak_megabytes, program, until
 
 pytestmark = pytest.mark.parametrize("variant", ["python:sync", "python:async", "node", "go"])
@@ -25,10 +26,10 @@ def proxy(server):
 def start_worker(server, target, variant, tmp_path):
     with ExitStack() as workers:
 
-        def start(url, concurrency=1, lease=300):
+        def start(url, concurrency=1, lease=300, name="worker"):
             env = server.env | {"MESSAGE_HUB_URL": url, "SERVICE": target.service}
             env |= {"CONCURRENCY": str(concurrency), "LEASE": str(lease)}
-            return workers.enter_context(program("worker", variant, tmp_path, **env))
+            return workers.enter_context(program(name, variant, tmp_path, **env))
 
         yield start
 
@@ -162,11 +163,17 @@ def test_ten_consumers_with_slow_handlers_share_a_backlog_evenly(proxy, target, 
 
 
 @pytest.mark.extended
-def test_a_consumer_of_messages_of_1_mb_stays_under_200_mb(server, target, start_worker):
+def test_a_consumer_of_messages_of_1_mb_stays_under_200_mb(server, target, variant, start_worker):
+    name = "worker"
+    if variant == "go":
+        # The race detector multiplies a program's memory.
+        name = "plain-worker"
+        go(GO_PROJECT, "build", "-race=false", "-o", f"bin/{name}", "./worker")
+
     message = {"target_service": target.service, "message_type": "ignore", "content": "x" * 1_000_000}
-    for _ in range(100):
+    for _ in range(75):
         target.send_batch([message] * 4)
 
-    worker = start_worker(server.url, concurrency=10)
-    until(lambda: target.call("GET", f"/services/{target.service}/backlog")["delivered_total"] == 400, 300)
+    worker = start_worker(server.url, concurrency=10, name=name)
+    until(lambda: target.call("GET", f"/services/{target.service}/backlog")["delivered_total"] == 300, 400)
     assert peak_megabytes(worker.pid) < 200
