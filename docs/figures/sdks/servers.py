@@ -27,6 +27,8 @@ def hub(options: Options, backlog: list[object]) -> Iterator[dict[str, str]]:
         messages = map(message, backlog)
         while batch := list(itertools.islice(messages, min(1000, BATCH_BYTES // options.size))):
             leader.call("POST", "messages/batch", {"messages": batch})
+        # A listing makes the database catch up with the log.
+        leader.call("GET", "messages?limit=1")
         yield {"URL": leader.url, "NAME": SERVICE, "MESSAGE_HUB_TOKEN": leader.token}
 
 
