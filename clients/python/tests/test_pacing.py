@@ -174,6 +174,13 @@ def test_a_call_has_at_most_1000_results_and_512_kib(reply, fitting):
     assert [len(pacer.next_fetch().reports) for _ in range(2)] == [fitting, 1]
 
 
+def test_a_call_that_leaves_results_behind_asks_for_no_message():
+    pacer = Pacer(1, 30)
+    for _ in range(1001):
+        pacer.report(ack("a", 1, "null"))
+    assert [pacer.next_fetch().max for _ in range(2)] == [0, 1]
+
+
 @pytest.mark.parametrize("reply", [DROPPED_REPLY, "{not json", "NaN"])
 def test_a_reply_that_cannot_be_sent_does_not_spoil_its_call(reply):
     assert json.loads(ack("a", 2, reply).body) == {

@@ -73,5 +73,6 @@ class Fetcher:
         else:
             self._refused_since = None
 
-        logger.warning("cannot receive messages; retrying: %s", error)
+        action = "receive messages or report results" if fetch.reports else "receive messages"
+        logger.warning("cannot %s; retrying: %s", action, error)
         await asyncio.sleep(_REPORT_RETRY_SECONDS if fetch.reports else _POLL_SECONDS)

@@ -119,7 +119,9 @@ class Pacer:
         elif free == 0 or any(map(_defers_long_poll, self._in_flight)):
             return None
 
-        fetch = Fetch(free, wanted, self._take_reports())
+        reports = self._take_reports()
+        # Large replies would pile up if each call brought more messages than it reports.
+        fetch = Fetch(0, 0, reports) if self._reports else Fetch(free, wanted, reports)
         self._in_flight.append(fetch)
         return fetch
 
