@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use futures::future::join_all;
 use hub_core::access::RuleValues;
 use hub_core::ownership::Fields as _;
 use hub_devtools::pluralize;
@@ -16,7 +17,7 @@ use super::author::{self, Author};
 use super::file::{self, Manifest};
 use super::plan::{self, ChangeAction, DesiredService, PlannedChange, ResourceKind};
 use super::registry::Registry;
-use super::{preview, prune, secrets};
+use super::{CONCURRENT_CALLS, preview, prune, secrets};
 use crate::args::ClientArgs;
 use crate::name_use::read_backlog;
 use crate::yaml::Parsed;
@@ -287,18 +288,34 @@ fn confirm_pruning() -> Result<(), Failure> {
 }
 
 async fn execute(client: &Client, changes: &[PlannedChange]) -> Result<(), Failure> {
-    let calls = changes.iter().flat_map(|change| change.calls.iter().map(move |call| (change, call)));
-    for (done, (PlannedChange { kind, name, .. }, call)) in calls.enumerate() {
-        // With a reason, the audit log records registrations, too.
-        match client.send(call.clone().reason(Some("message-hub apply".to_owned()))).await {
-            Ok(response) if *kind == ResourceKind::Service && has_generated_secret(&response)? => {
-                output::note(&format!(
-                    "{name} has no signing_secret in the file; to get one: message-hub services secret rotate {name}"
-                ))
+    // No registration depends on another, so they can share the cluster's writes.
+    let is_registration = |change: &PlannedChange| {
+        change.kind == ResourceKind::Service && change.action != ChangeAction::Delete
+    };
+    let runs = changes.chunk_by(|one, next| is_registration(one) && is_registration(next));
+
+    let mut has_changed = false;
+    for together in runs.flat_map(|run| run.chunks(CONCURRENT_CALLS)) {
+        let results = join_all(together.iter().map(|change| execute_one(client, change))).await;
+        has_changed |= results.iter().any(|(answers, _)| !answers.is_empty());
+
+        let mut failure = None;
+        for (change, (answers, error)) in together.iter().zip(results) {
+            for answer in answers.iter().filter(|_| change.kind == ResourceKind::Service) {
+                if has_generated_secret(answer)? {
+                    let name = &change.name;
+                    output::note(&format!(
+                        "{name} has no signing_secret in the file; to get one: message-hub services secret rotate {name}"
+                    ));
+                }
             }
-            Ok(_) => {}
-            Err(error) if done == 0 => return Err(error.into()),
-            Err(error) => {
+            failure = failure.or(error.map(|error| (change, error)));
+        }
+
+        match failure {
+            None => {}
+            Some((_, error)) if !has_changed => return Err(error.into()),
+            Some((PlannedChange { kind, name, .. }, error)) => {
                 output::print_failure(&error.into());
                 output::note(&format!(
                     "stopped at the {kind} {name}. The changes before it are applied; run the command again for the rest"
@@ -309,6 +326,19 @@ async fn execute(client: &Client, changes: &[PlannedChange]) -> Result<(), Failu
     }
     output::note(&format!("applied {}", pluralize(changes.len(), "change")));
     Ok(())
+}
+
+/// Makes the calls of a change until one fails.
+async fn execute_one(client: &Client, change: &PlannedChange) -> (Vec<Answer>, Option<Error>) {
+    let mut answers = Vec::new();
+    for call in &change.calls {
+        // With a reason, the audit log records registrations, too.
+        match client.send(call.clone().reason(Some("message-hub apply".to_owned()))).await {
+            Ok(answer) => answers.push(answer),
+            Err(error) => return (answers, Some(error)),
+        }
+    }
+    (answers, None)
 }
 
 /// Whether the hub has made a secret that the service needs to verify deliveries.

@@ -17,3 +17,6 @@ mod tests;
 
 /// The fields of a JSON object.
 type Fields = serde_json::Map<String, serde_json::Value>;
+
+/// How many services are checked or registered at a time.
+const CONCURRENT_CALLS: usize = 32;

@@ -1,19 +1,21 @@
 //! Asks the hub what it would make of the entries of a manifest, which also checks them.
 
+use futures::future::OptionFuture;
+use futures::{StreamExt as _, stream};
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_types::enums::{ServiceMode, SettingOwner};
 use hub_types::service::{InstanceView, RegisteredView, Setting};
 use hub_types::topic::SubscriptionView;
-use message_hub_client::{Call, Client, Error, push_query};
+use message_hub_client::{Answer, Call, Client, Error, push_query};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Fields;
 use super::author::{Author, has_weight_of};
 use super::entry::RegisteredService;
 use super::file::{Manifest, ServiceEntry, SubscriptionFilters};
 use super::plan::{DesiredSchedule, DesiredService, Previews, subscription_body, subscription_path};
 use super::registry::Registry;
+use super::{CONCURRENT_CALLS, Fields};
 use crate::commands::schedules;
 use crate::output;
 
@@ -28,19 +30,26 @@ pub(super) async fn all(
     registry: &Registry,
 ) -> Result<Previews, Error> {
     let mut previews = Previews::default();
-    for (name, entry) in &manifest.services {
-        let locate = |_: &Error| output::note(&format!("{file}: services.{name}:"));
-
+    let checks = manifest.services.iter().map(|(name, entry)| async move {
         // A service that the file only subscribes gets no owner from it, even if it is new.
         let owner = (!manifest.only_subscribes(name, registry)).then_some(author);
         let is_missing = !registry.services.contains_key(name);
-        if owner.is_none() && is_missing {
+        let check =
+            (owner.is_some() || is_missing).then(|| check_service(client, name, entry, owner, !is_missing));
+        (name, entry, owner.is_none() && is_missing, OptionFuture::from(check).await)
+    });
+    let mut checks = stream::iter(checks).buffered(CONCURRENT_CALLS);
+
+    while let Some((name, entry, is_implied, checked)) = checks.next().await {
+        let locate = |_: &Error| output::note(&format!("{file}: services.{name}:"));
+        if is_implied {
             output::note(&format!(
                 "warning: services.{name}: it is not registered, so the file registers it to subscribe it"
             ));
         }
-        if owner.is_some() || is_missing {
-            previews.services.push(service(client, name, entry, owner, registry).await.inspect_err(locate)?);
+        if let Some(checked) = checked {
+            let desired = checked.and_then(|checked| service(name, entry, checked, registry));
+            previews.services.push(desired.inspect_err(locate)?);
         }
 
         for (topic, filters) in &entry.subscriptions {
@@ -60,11 +69,32 @@ pub(super) async fn all(
     Ok(previews)
 }
 
-async fn service(
+/// The call that registers a service, and the hub's answer to its dry run.
+async fn check_service(
     client: &Client,
     name: &ServiceName,
     entry: &ServiceEntry,
     author: Option<Author<'_>>,
+    exists: bool,
+) -> Result<(Call, Answer), Error> {
+    let mut fields = entry.settings.clone();
+    fields.insert("name".to_owned(), json!(name));
+    fields.extend(author.and_then(|author| author.label).map(|label| ("label".to_owned(), label.into())));
+    let body = Value::from(fields).to_string();
+
+    let path =
+        |author: Option<Author<'_>>| author.map_or_else(|| REGISTER.to_owned(), |one| one.path(REGISTER));
+    let registration = Call::post(path(author)).json(body.clone());
+    let mut dry_run = path(author.map(|author| author.previewing(exists)));
+    push_query(&mut dry_run, "dry_run", "true");
+
+    Ok((registration, client.send(Call::post(dry_run).json(body)).await?))
+}
+
+fn service(
+    name: &ServiceName,
+    entry: &ServiceEntry,
+    (registration, response): (Call, Answer),
     registry: &Registry,
 ) -> Result<DesiredService, Error> {
     /// A [`RegisteredView`] whose service keeps its JSON.
@@ -74,18 +104,6 @@ async fn service(
     }
 
     let old = registry.services.get(name);
-    let mut fields = entry.settings.clone();
-    fields.insert("name".to_owned(), json!(name));
-    fields.extend(author.and_then(|author| author.label).map(|label| ("label".to_owned(), label.into())));
-    let body = Value::from(fields).to_string();
-
-    let path =
-        |author: Option<Author<'_>>| author.map_or_else(|| REGISTER.to_owned(), |one| one.path(REGISTER));
-    let registration = Call::post(path(author)).json(body.clone());
-    let mut dry_run = path(author.map(|author| author.previewing(old.is_some())));
-    push_query(&mut dry_run, "dry_run", "true");
-
-    let response = client.send(Call::post(dry_run).json(body)).await?;
     let Preview { mut service } = response.json()?;
     for warning in response.json::<RegisteredView>()?.warnings {
         output::note(&format!("warning: services.{name}: {warning}"));
