@@ -93,6 +93,14 @@ pub(crate) struct ScanState {
     hits: Vec<MessageId>,
 }
 
+/// The next rows of a scan.
+pub(crate) struct ScannedRows {
+    pub(crate) count: u32,
+    pub(crate) last: Option<MessageId>,
+    /// Those that match the filter, in any order.
+    pub(crate) hits: Vec<MessageId>,
+}
+
 pub(crate) struct ScanResult {
     pub(crate) hits: Vec<MessageId>,
     /// Where the scan stopped, if not at its end.
@@ -134,19 +142,17 @@ impl ScanState {
         }
     }
 
-    /// Processes the rows of a statement: the next ids, each with whether it matches the filter.
-    /// Returns the result once the scan is finished.
-    pub(crate) fn step(&mut self, rows: Vec<(MessageId, bool)>) -> Option<ScanResult> {
-        let count = u32::try_from(rows.len()).unwrap_or(u32::MAX);
-        let last = rows.last().map(|(id, _)| *id);
-        for (id, hit) in rows {
-            self.advance_past(id);
-            if hit {
-                self.hits.push(id);
-            }
-            if self.hits.len() >= self.wanted {
-                return Some(self.finish(Some(id)));
-            }
+    /// Processes what a statement has found. Returns the result once the scan is finished.
+    pub(crate) fn step(&mut self, ScannedRows { count, last, mut hits }: ScannedRows) -> Option<ScanResult> {
+        hits.sort_unstable_by(|one, other| self.order.compare(*one, *other));
+        hits.truncate(self.wanted - self.hits.len());
+        self.hits.append(&mut hits);
+        if self.hits.len() == self.wanted {
+            return Some(self.finish(self.hits.last().copied()));
+        }
+
+        if let Some(last) = last {
+            self.advance_past(last);
         }
         if count < self.batch_size {
             return Some(self.finish(None));

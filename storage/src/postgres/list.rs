@@ -13,7 +13,9 @@ use super::error::{PgError, with_deadline};
 use super::inner::Inner;
 use super::session::Isolation;
 use super::{record, row, text};
-use crate::listing::{IndexScan, KeyEntry, KeyPage, PageCandidates, ScanResult, ScanState, plan_scans};
+use crate::listing::{
+    IndexScan, KeyEntry, KeyPage, PageCandidates, ScanResult, ScanState, ScannedRows, plan_scans,
+};
 
 pub(super) const SELECT_SIZES: &str = "SELECT m.id, octet_length(m.content::text) + coalesce(octet_length(m.metadata_text), 0) AS bytes \
      FROM unnest($1::uuid[]) AS u(id) JOIN messages m ON m.id = ANY (ARRAY[u.id])";
@@ -110,9 +112,13 @@ async fn run(
         let mut query = query(scan, filter, &state);
         let rows = query.build().fetch_all(&mut *connection);
         let rows = with_deadline("walking over messages", deadline, rows).await?;
-        let step =
-            rows.iter().map(|found| Ok((row::message_id(found, "id")?, row::get::<bool>(found, "matches")?)));
-        if let Some(found) = state.step(step.collect::<Result<_, PgError>>()?) {
+        let mut scanned = ScannedRows { count: 0, last: None, hits: Vec::new() };
+        for found in &rows {
+            let id = row::message_id(found, "id")?;
+            (scanned.count, scanned.last) = (scanned.count + 1, Some(id));
+            scanned.hits.extend(row::get::<bool>(found, "matches")?.then_some(id));
+        }
+        if let Some(found) = state.step(scanned) {
             return Ok(found);
         }
     }

@@ -4,11 +4,15 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Cursor, Filter, Page};
+use hub_core::message::{Cursor, Filter, ListOrder, Page};
+use sqlx::sqlite::SqliteRow;
 use sqlx::{QueryBuilder, Sqlite, SqliteConnection};
+use uuid::Uuid;
 
 use super::Reader;
-use crate::listing::{IndexScan, KeyEntry, KeyPage, PageCandidates, ScanResult, ScanState, plan_scans};
+use crate::listing::{
+    IndexScan, KeyEntry, KeyPage, PageCandidates, ScanResult, ScanState, ScannedRows, plan_scans,
+};
 use crate::sqlite::bulk::{BulkStatement, bind_id};
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::error::DbError;
@@ -104,6 +108,19 @@ async fn sizes(
     Ok(sizes)
 }
 
+fn read_scanned(row: &SqliteRow) -> Result<ScannedRows, DbError> {
+    let hits = column::get::<Option<&str>>(row, "hits")?.into_iter().flat_map(|hits| hits.split(','));
+    let parse = |hex: &str| {
+        Uuid::try_parse(hex).map(MessageId).map_err(|_| DbError::Corrupt(format!("column id: {hex}")))
+    };
+
+    Ok(ScannedRows {
+        count: column::get(row, "count")?,
+        last: column::optional_uuid(row, "last")?.map(MessageId),
+        hits: hits.map(parse).collect::<Result<_, _>>()?,
+    })
+}
+
 impl IndexScan {
     async fn run(
         &self,
@@ -114,23 +131,24 @@ impl IndexScan {
     ) -> Result<ScanResult, DbError> {
         let mut state = ScanState::new(filter, after, limit);
         loop {
-            let rows = self
+            let row = self
                 .query(filter, &state)
                 .build()
-                .fetch_all(&mut *connection)
+                .fetch_one(&mut *connection)
                 .await
                 .map_err(DbError::sql("walking over messages"))?;
-            let step =
-                rows.iter().map(|row| Ok((column::message_id(row, "id")?, column::get::<bool>(row, "hit")?)));
-            if let Some(found) = state.step(step.collect::<Result<_, DbError>>()?) {
+            if let Some(found) = state.step(read_scanned(&row)?) {
                 return Ok(found);
             }
         }
     }
 
-    /// Selects the next ids of this scan, each with whether the rest of the filter matches.
+    /// Sums up the next rows of this scan in one, since passing a row on costs more than testing it.
     fn query(&self, filter: &Filter, state: &ScanState) -> QueryBuilder<Sqlite> {
-        let mut query = QueryBuilder::new("SELECT ");
+        let last = if filter.order == ListOrder::NewestFirst { "min" } else { "max" };
+        let mut query = QueryBuilder::new(format!(
+            "SELECT count(*) AS count, {last}(id) AS last, group_concat(hex(id)) FILTER (WHERE hit) AS hits FROM (SELECT "
+        ));
         let (id, table) = self.source();
         query.push(id).push(" AS id, (1 = 1");
         self.push_filter(filter, &mut query);
@@ -143,7 +161,8 @@ impl IndexScan {
             .push(id)
             .push(state.direction())
             .push(" LIMIT +")
-            .push_bind(state.batch_size);
+            .push_bind(state.batch_size)
+            .push(")");
         query
     }
 
