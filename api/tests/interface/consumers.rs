@@ -234,7 +234,7 @@ async fn a_correction_must_have_the_target_and_the_key_of_its_original() {
 /// The status of each result, or the code of its problem.
 fn outcomes(response: &Value) -> Vec<&str> {
     let results = response["results"].as_array().unwrap();
-    results.iter().map(|one| one["code"].as_str().or(one["status"].as_str()).unwrap()).collect()
+    results.iter().map(|one| one["code"].as_str().or_else(|| one["status"].as_str()).unwrap()).collect()
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use hub_core::audit::Record;
 use hub_core::backlog::{BacklogBound, BacklogLimits};
 use hub_core::codec::{Command as _, Decoded, Envelope, Reply as _};
 use hub_core::control::ArchiveRow;
-use hub_core::delivery::{Ack, Claim, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, Ahead, Claim, SettleOutcome, Settlement};
 use hub_core::fairness::{FlowKey, Plan, Share};
 use hub_core::id::{MessageId, NodeId, RequestId};
 use hub_core::message::{
@@ -342,7 +342,7 @@ fn commands_with_flows() -> [(&'static str, Command); 6] {
         (
             "take_v3",
             Command::Take {
-                take: take.clone(),
+                take: Take { ahead: Ahead { count: 500, max_bytes: 2 << 20 }, ..take.clone() },
                 aging_interval,
                 plan: Some(plan.clone()),
                 tag: TakeTag::new(u64::MAX - 1),

@@ -309,7 +309,7 @@ async fn execute(client: &Client, changes: &[PlannedChange]) -> Result<(), Failu
                     ));
                 }
             }
-            failure = failure.or(error.map(|error| (change, error)));
+            failure = failure.or_else(|| Some((change, error?)));
         }
 
         match failure {

@@ -6,17 +6,25 @@ use hub_core::message::{Status, Transition};
 use hub_core::port::AckOutcome;
 
 use super::applier::{Applier, FinalState, decrease};
+use crate::sqlite::error::DbError;
 use crate::sqlite::table::messages::RowUpdate;
 
 impl Applier<'_> {
-    pub(super) fn ack(&mut self, ack: Ack) -> AckOutcome {
+    pub(super) async fn ack_all(&mut self, acks: Vec<Ack>) -> Result<Vec<AckOutcome>, DbError> {
+        self.load_ended(acks.iter().map(|ack| ack.message)).await?;
+        Ok(acks.into_iter().map(|ack| self.ack(ack)).collect())
+    }
+
+    fn ack(&mut self, ack: Ack) -> AckOutcome {
         let id = ack.message;
         if self.machine.key_locks.get(id).and_then(|lock| lock.attempt).is_some_and(|last| !ack.is_late(last))
         {
             self.unlock_key(id);
         }
 
-        let Some(status) = self.status(id) else { return AckOutcome::NotFound };
+        // An earlier ack of the same command may have ended it.
+        let just_ended = || Some(self.set.get(id)?.update.as_ref()?.status);
+        let Some(status) = self.status(id).or_else(just_ended) else { return AckOutcome::NotFound };
         if status == Status::Delivered {
             return AckOutcome::Repeated;
         }

@@ -17,7 +17,7 @@ use crate::sqlite::table::deliveries;
 use crate::sqlite::table::idempotency::{ScopedKey, scoped_key};
 use crate::sqlite::table::messages::MessageState;
 
-/// Only delivery rows, which are enough to settle, expedite or claim.
+/// Only delivery rows, which are enough to settle, ack, expedite or claim.
 static SELECT_DELIVERIES: LazyLock<BulkStatement> = LazyLock::new(|| {
     let head = format!("SELECT {} FROM deliveries d WHERE d.id", deliveries::select_all());
     BulkStatement::in_list("reading open messages", &head)
@@ -75,9 +75,7 @@ impl ReadSet {
                 Command::DropDeadLetters(ids) | Command::Erase(Erasure { messages: ids, .. }) => {
                     reads.messages.extend(ids.iter().copied().filter(|id| seen.insert(*id)));
                 }
-                Command::Ack(acks) => {
-                    reads.messages.extend(acks.iter().map(|ack| ack.message).filter(|id| seen.insert(*id)));
-                }
+                Command::Ack(acks) => settled.extend(acks.iter().map(|ack| ack.message)),
                 Command::EndHold(hold_ends) => {
                     let fresh =
                         hold_ends.iter().map(|decision| decision.message).filter(|id| seen.insert(*id));
@@ -106,12 +104,7 @@ impl Applier<'_> {
     /// Reads the rows that `entries` touch and that the set lacks.
     pub(super) async fn load(&mut self, entries: &[Entry<Command>]) -> Result<(), DbError> {
         let ReadSet { mut messages, mut deliveries, mut keys } = ReadSet::of(entries);
-        // A message may have ended while the set had only its delivery row. Its state is then read after its
-        // end is written.
-        let lacks_end = |cached: &CachedMessage| cached.state.is_none() && cached.update.is_some();
-        if messages.iter().filter_map(|id| self.set.get(*id)).any(lacks_end) {
-            self.flush().await?;
-        }
+        self.flush_ends(&messages).await?;
         let max_id = self.max_id().await?;
         messages.retain(|id| *id <= max_id && self.set.get(*id).is_none_or(|cached| cached.state.is_none()));
         deliveries.retain(|id| *id <= max_id && self.set.get(*id).is_none());
@@ -127,6 +120,28 @@ impl Applier<'_> {
             }
         }
         self.set.keys.extend(self.idempotency.find(session.sql(), &keys).await?);
+        Ok(())
+    }
+
+    /// Reads those of the messages that are not open, and whose state the set lacks.
+    pub(super) async fn load_ended(&mut self, ids: impl Iterator<Item = MessageId>) -> Result<(), DbError> {
+        let is_known = |cached: &CachedMessage| cached.delivery().is_some() || cached.state.is_some();
+        let ids: Vec<_> = ids.filter(|id| !self.set.get(*id).is_some_and(is_known)).collect();
+        if ids.is_empty() {
+            return Ok(());
+        }
+
+        self.flush_ends(&ids).await?;
+        self.load_messages(&ids).await
+    }
+
+    /// A message may have ended while the set had only its delivery row. Its state is then read after its end
+    /// is written.
+    async fn flush_ends(&mut self, ids: &[MessageId]) -> Result<(), DbError> {
+        let lacks_end = |cached: &CachedMessage| cached.state.is_none() && cached.update.is_some();
+        if ids.iter().filter_map(|id| self.set.get(*id)).any(lacks_end) {
+            self.flush().await?;
+        }
         Ok(())
     }
 

@@ -171,7 +171,7 @@ pub(super) async fn entries(
                 Command::Take { take, aging_interval, plan, tag } => Reply::Claimed(
                     applier.take(take, aging_interval, plan.as_ref(), tag, submitted.request).await?,
                 ),
-                Command::Ack(acks) => Reply::Acked(acks.into_iter().map(|ack| applier.ack(ack)).collect()),
+                Command::Ack(acks) => Reply::Acked(applier.ack_all(acks).await?),
                 Command::ExtendLeases(by) => {
                     applier.upgrade_to_v0_4().await?;
                     applier.extend_leases(by).await?;

@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use hub_core::delivery::Ack;
+use hub_core::delivery::{Ack, Ahead};
+use hub_core::id::SagaId;
 use hub_core::message::Priority;
-use hub_core::port::Take;
+use hub_core::port::{AckOutcome, Take};
 
 use super::working_set::{forbid, run, run_at};
 use super::*;
@@ -172,4 +173,45 @@ async fn heads_that_go_to_the_front_get_the_same_order_on_a_node_that_has_restar
     }
 
     assert_eq!(hashes[0], hashes[1]);
+}
+
+#[tokio::test]
+async fn the_same_messages_are_fetched_ahead_before_and_after_a_restart() {
+    for restarts in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut machine = open(folder.path()).await.unwrap();
+        let messages = send(1..=7, |index, message| match index {
+            2 => message.extras_mut().tenant = Some("saga".into()),
+            3 => message.max_retries = Some(0),
+            5 | 6 => message.extras_mut().ended_saga = Some(SagaId(id(index).0)),
+            _ => {}
+        });
+        run(&mut machine, messages).await;
+        if restarts {
+            close(machine).await;
+            machine = open(folder.path()).await.unwrap();
+        }
+
+        for (count, expected) in [(0, 1..=2), (1, 3..=4), (1, 5..=5), (1, 6..=7)] {
+            let ahead = Ahead { count: 10, max_bytes: u64::MAX };
+            let take = Take { ahead, ..Take::new("target".parse().unwrap(), count, SECOND) };
+            let take = Command::Take { take, aging_interval: SECOND, plan: None, tag: None };
+            assert_eq!(granted(run(&mut machine, take).await), expected.map(id).collect::<Vec<_>>());
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_repeated_ack_of_a_stored_message_is_recognised_in_the_same_entry_and_later() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    run(&mut machine, send(1..=1, |_, _| {})).await;
+    run(&mut machine, take(1)).await;
+    close(machine).await;
+    let mut machine = open(folder.path()).await.unwrap();
+
+    let first = run(&mut machine, ack(&[id(1), id(1), id(2)])).await;
+
+    assert_eq!(first, Reply::Acked(vec![AckOutcome::Delivered, AckOutcome::Repeated, AckOutcome::NotFound]));
+    assert_eq!(run(&mut machine, ack(&[id(1)])).await, Reply::Acked(vec![AckOutcome::Repeated]));
 }
