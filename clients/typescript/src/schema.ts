@@ -2902,14 +2902,14 @@ export interface components {
       lease_seconds?: number | null;
       /**
        * Format: int32
-       * @description Most messages that you start at once; default 1. A response has at most 16 MiB of content and metadata.
+       * @description Most messages to start at once; default 1. A response has at most 16 MiB of content and metadata.
        */
       max?: number | null;
       /** @description What became of earlier messages. The hub stores these first, and then does not wait. */
       results?: components["schemas"]["ResultInput"][] | null;
       /**
        * Format: int32
-       * @description How long to wait for the first message; default 0. A call with `results`, or with `max` 0, never waits.
+       * @description How long to wait for the first message; default 0. A call with `results` or `max` 0 never waits.
        */
       wait_seconds?: number | null;
     };

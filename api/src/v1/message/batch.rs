@@ -48,7 +48,7 @@ const MIXED_TRANSACTIONS: &str = "must belong to the same transaction, all or no
 ///
 /// A batch in which any message has an `ordering_key` is always atomic, and the order of its list counts.
 ///
-/// None of this holds with `independent=true`, which treats each message as if it came in a request of its own.
+/// None of this holds with `independent=true`, which treats each message as if it came alone.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/batch",

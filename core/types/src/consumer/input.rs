@@ -15,7 +15,7 @@ use crate::id::MessageId;
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"max": 10, "lease_seconds": 60, "wait_seconds": 0})))]
 pub struct ReceiveInput {
-    /// Most messages that you start at once; default 1. A response has at most 16 MiB of content and metadata.
+    /// Most messages to start at once; default 1. A response has at most 16 MiB of content and metadata.
     #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 1000))]
     pub max: Option<u32>,
     /// Most further messages, which may wait for a moment until a handler is free; default 0. They follow the
@@ -25,7 +25,7 @@ pub struct ReceiveInput {
     /// How long no other consumer gets them; default 30. `extend` gives more time.
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 300))]
     pub lease_seconds: Option<u32>,
-    /// How long to wait for the first message; default 0. A call with `results`, or with `max` 0, never waits.
+    /// How long to wait for the first message; default 0. A call with `results` or `max` 0 never waits.
     #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 60))]
     pub wait_seconds: Option<u32>,
     /// What became of earlier messages. The hub stores these first, and then does not wait.
