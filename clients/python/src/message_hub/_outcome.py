@@ -104,6 +104,8 @@ def _errors_in(value: object, depth: int) -> Iterator[BaseException]:
 
 def encode_reply(message: Message, result: object, max_bytes: float = _MAX_REPLY_BYTES) -> str:
     """The result as JSON. One that cannot be sent is dropped, because a failure would repeat the work."""
+    if result is None:
+        return NO_REPLY
     require_done(result)
     try:
         reply = dumps(result)

@@ -12,6 +12,9 @@ logger = logging.getLogger("message_hub")
 
 _Action = Literal["ack", "nack", "release"]
 
+# The usual result, which need not pass through the JSON encoder as a whole.
+_PLAIN_ACK = b'{"id":%b,"attempt":%d,"action":"ack"}'
+
 
 class Report(NamedTuple):
     message_id: str
@@ -22,7 +25,7 @@ class Report(NamedTuple):
 
 def ack(message_id: str, attempt: int, reply: str) -> Report:
     if reply == NO_REPLY:
-        return _report(message_id, attempt, "ack")
+        return Report(message_id, "ack", _PLAIN_ACK % (dump_bytes(message_id), attempt))
     if reply != DROPPED_REPLY:
         try:
             return _report(message_id, attempt, "ack", reply=loads(reply))
