@@ -72,12 +72,22 @@ def test_only_sends_for_one_node_with_one_token_merge_and_wait_for_each_other():
 
 def test_a_request_has_at_most_500_messages_and_512_kib():
     queue, _ = queue_of(*map(send, range(501)))
+    assert all(queue.begin(TO) for _ in range(4))
     assert [taken(queue), taken(queue), taken(queue)] == [list(range(500)), [500], []]
 
     large = send(0, body=b"1" * (128 << 10))
     assert taken(queue_of(*[large] * 4)[0]) == [0, 1, 2]
     assert is_mergeable(large)
     assert not is_mergeable(large._replace(body=large.body + b"1"))
+
+
+@pytest.mark.parametrize(
+    ("count", "in_flight", "first"), [(32, 1, 32), (33, 3, 17), (33, 4, 33), (1200, 1, 500)]
+)
+def test_a_long_queue_leaves_half_to_another_request_if_one_may_begin(count, in_flight, first):
+    queue, _ = queue_of(*map(send, range(count)))
+    assert all(queue.begin(TO) for _ in range(in_flight))
+    assert taken(queue) == list(range(first))
 
 
 @pytest.mark.parametrize(("limit", "value"), [("MAX_QUEUED", 2), ("MAX_QUEUED_BYTES", 60)])

@@ -3,6 +3,7 @@
 What merges is one attempt of a send. Each call keeps its own key, deadline and retries.
 """
 
+import math
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
@@ -17,6 +18,8 @@ WaiterT = TypeVar("WaiterT")
 # For each node and token. With several, one request that hangs does not stall all sends.
 MAX_IN_FLIGHT = 4
 MAX_MESSAGES = 500
+# A longer queue takes two requests if it can, so that the hub stores one while the other's callers go on.
+MAX_UNSPLIT = 32
 # Proxies often refuse 1 MB.
 MAX_BYTES = 512 << 10
 MAX_MESSAGE_BYTES = 128 << 10
@@ -145,11 +148,14 @@ class SendQueue(Generic[WaiterT]):
     ) -> Batch[WaiterT] | None:
         """The oldest entries that fit into one request."""
         line = self._lines[to]
+        is_split = len(line.queue) > MAX_UNSPLIT and line.in_flight < MAX_IN_FLIGHT
+        limit = min(math.ceil(len(line.queue) / 2), MAX_MESSAGES) if is_split else MAX_MESSAGES
+
         entries: list[Entry[WaiterT]] = []
         size = len(_BATCH)
         for entry in line.queue:
             size += entry.size
-            if len(entries) == MAX_MESSAGES or size > MAX_BYTES:
+            if len(entries) == limit or size > MAX_BYTES:
                 break
             entries.append(entry)
 
