@@ -159,7 +159,7 @@ async fn bad_fields_are_refused_by_their_names() {
     for (path, body, pointers) in [
         (
             RECEIVE,
-            json!({"max": 101, "lease_seconds": 301, "wait_seconds": 61}),
+            json!({"max": 1001, "lease_seconds": 301, "wait_seconds": 61}),
             &["/max", "/lease_seconds", "/wait_seconds"][..],
         ),
         (RECEIVE, json!({"max": 0, "wait": 5}), &["/max", "/wait"]),

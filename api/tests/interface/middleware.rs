@@ -85,7 +85,7 @@ async fn a_busy_node_sheds_what_is_worth_least_first() {
         }
 
         let message = |priority| json!({"target_service": "a", "message_type": "t", "content": 1, "priority": priority});
-        let text = json!([message(3), message(4)]).to_string();
+        let text = json!([message(3), message(7)]).to_string();
         let merged = Call::post("/api/v1/messages/batch?independent=true&allow_unregistered=true").admin();
         let merged = merged.header("content-length", &text.len().to_string()).text(&text);
         let results = harness.call(merged).await.expect(200).json()["results"].clone();
