@@ -31,21 +31,20 @@ pub(super) async fn a_take_ends_before_more_urgent_messages_than_start_at_once(
     if !is_exact(harness) {
         return Ok(());
     }
-    let retry = harness.send_one("target").await?;
+    // All have one tenant, so that they keep their order. Its name must not count as a saga.
+    let plain = |number| of_tenant(harness, number, r#","saga":"#);
+    let retry = harness.accept(plain(1)?).await?.id;
     harness.take_one("target").await?;
     let nack = Nack { delay: Some(Duration::ZERO), ..Nack::default() };
     let lease = harness.lease(retry, 1).await?;
     harness.settle_lease(lease.nack(nack, &RetryPolicy::default(), 5, harness.now(), |_| 0)).await?;
     harness.advance(Duration::from_secs(1)).await?;
 
-    let plain = |number| harness.message(number, "sender", "target");
     let mut of_saga = plain(5)?;
     of_saga.extras_mut().ended_saga = Some(SagaId(retry.0));
-    let mut of_tenant = plain(6)?;
-    of_tenant.extras_mut().tenant = Some(r#","saga":"#.into());
     let mut ids = Vec::new();
     for message in
-        [plain(2)?, NewMessage { max_retries: Some(0), ..plain(3)? }, plain(4)?, of_saga, of_tenant]
+        [plain(2)?, NewMessage { max_retries: Some(0), ..plain(3)? }, plain(4)?, of_saga, plain(6)?]
     {
         ids.push(harness.accept(message).await?.id);
     }
