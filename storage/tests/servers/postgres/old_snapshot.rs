@@ -113,7 +113,10 @@ async fn claims_and_polls_skip_the_dead_rows_of_ended_messages() {
 
     let floors = format!("'{}'", internals::floors(&node.store).unwrap());
     for (name, arguments) in [
-        ("claim", "'{target}', '{1}', '{1000}', 1, 1, 60000, 1000, '{1000}', 1000, FLOORS, true"),
+        (
+            "claim",
+            "'{target}', '{1}', '{1000}', 1, 1, 60000, 1000, '{1000}', 1000, FLOORS, true, NULL, NULL, NULL",
+        ),
         ("due", "0, FLOORS, true, '{target}'"),
         ("loads", "'{target}', FLOORS"),
         ("take parked", "'target', 1, 1000, 60000, FLOORS"),
