@@ -162,7 +162,7 @@ async fn bad_fields_are_refused_by_their_names() {
             json!({"max": 1001, "lease_seconds": 301, "wait_seconds": 61}),
             &["/max", "/lease_seconds", "/wait_seconds"][..],
         ),
-        (RECEIVE, json!({"max": 0, "wait": 5}), &["/max", "/wait"]),
+        (RECEIVE, json!({"max": -1, "wait": 5}), &["/max", "/wait"]),
         (&nack, json!({}), &["/attempt"]),
         (
             &nack,
