@@ -20,6 +20,8 @@ pub struct Call {
     pub reason: Option<String>,
     /// Whether the hub waits for something before it answers, for up to a minute.
     pub is_long: bool,
+    /// Whether it is a send that may share a request with others.
+    pub(crate) is_mergeable: bool,
 }
 
 impl Call {
@@ -32,6 +34,7 @@ impl Call {
             if_match: None,
             reason: None,
             is_long: false,
+            is_mergeable: false,
         }
     }
 

@@ -42,7 +42,6 @@ pub struct Client {
     headers: HeaderMap,
     /// Shared with its clones.
     mergers: Arc<Mergers>,
-    merges: bool,
 }
 
 /// How far a write goes that has no definite answer yet.
@@ -147,7 +146,6 @@ impl Client {
             retry_policy: RetryPolicy::UntilTimeout,
             headers: HeaderMap::new(),
             mergers: Arc::default(),
-            merges: false,
         }
     }
 
@@ -364,7 +362,7 @@ impl Client {
         };
 
         let began = source::instant();
-        let message = call.body.as_ref().filter(|_| self.merges);
+        let message = call.body.as_ref().filter(|_| call.is_mergeable);
         let _permit = match message.and_then(|message| Part::new(message, key, &self.headers)) {
             Some(part) => {
                 let merger = self.mergers.get(&self.connector, (url.clone(), authorization.clone()));
@@ -379,11 +377,6 @@ impl Client {
         let request = self.authorized_request(call, url, key, authorization)?;
         let timeout = share.saturating_sub(source::instant().saturating_duration_since(began));
         Ok(exchange(&self.connector, url, request, timeout).await)
-    }
-
-    /// The same client, whose calls are sends that may share a request.
-    pub(super) fn merging(&self) -> Self {
-        Self { merges: true, ..self.clone() }
     }
 
     pub(super) const fn connector(&self) -> &Connector {

@@ -59,11 +59,11 @@ impl Messages<'_> {
     /// The repeat of a message that has ended and is deleted has `deleted`, and the status of the first
     /// response.
     pub async fn send(self, message: &MessageInput) -> Result<AcceptedView, MessageError> {
-        let answer = match message.check {
-            Some(_) => self.client.send(post(format!("{MESSAGES}?hold=true"), message)?).await,
-            None => self.client.merging().send(post(MESSAGES.to_owned(), message)?).await,
+        let call = match message.check {
+            Some(_) => post(format!("{MESSAGES}?hold=true"), message)?,
+            None => Call { is_mergeable: true, ..post(MESSAGES.to_owned(), message)? },
         };
-        Ok(answer?.json()?)
+        Ok(self.client.send(call).await?.json()?)
     }
 
     /// Sends a message, and waits up to 60 seconds for its reply. If the time runs out, the result has no

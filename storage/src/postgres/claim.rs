@@ -249,7 +249,7 @@ pub(super) async fn claim(
 
     let wants = FreeSlots::merge(&wants);
     let mut budget =
-        Budget { max_bytes, enough_bytes: FreeSlots::total_bytes(&wants), is_unused: true, ahead };
+        ClaimBudget { max_bytes, enough_bytes: FreeSlots::total_bytes(&wants), is_unused: true, ahead };
     let version = |want: &FreeSlots| inner.schedulers.with(&want.target, |scheduler| scheduler.version());
     let versions: HashMap<_, _> = wants.iter().map(|want| (want.target.clone(), version(want))).collect();
     let (mut planned, mut by_due_time) = split_by_plan(inner, wants);
@@ -291,7 +291,7 @@ fn split_by_plan(inner: &Inner, wants: Vec<FreeSlots>) -> (Vec<PlannedTarget<'_>
 }
 
 /// How much more a claim may take, over all its targets.
-pub(super) struct Budget {
+pub(super) struct ClaimBudget {
     /// No message may exceed this, except the first.
     max_bytes: u64,
     /// The last message may exceed this.
@@ -301,7 +301,7 @@ pub(super) struct Budget {
     pub(super) ahead: Option<AheadLimit>,
 }
 
-impl Budget {
+impl ClaimBudget {
     /// Counts a message if it fits.
     pub(super) fn try_spend(&mut self, bytes: u64, may_wait: bool) -> bool {
         let fits = self.enough_bytes > 0
@@ -384,7 +384,7 @@ impl<'a> ClaimTransaction<'a> {
     async fn claim_by_due_time(
         &mut self,
         wants: &[FreeSlots],
-        budget: &Budget,
+        budget: &ClaimBudget,
     ) -> Result<Vec<ServiceName>, PgError> {
         if wants.is_empty() {
             return Ok(Vec::new());

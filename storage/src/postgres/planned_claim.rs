@@ -15,7 +15,7 @@ use hub_core::port::{Claimed, FreeSlots, StoreError};
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
-use super::claim::{self, Budget, ClaimTransaction};
+use super::claim::{self, ClaimBudget, ClaimTransaction};
 use super::error::PgError;
 use super::inner::Inner;
 use super::row;
@@ -113,7 +113,7 @@ impl Drop for PlannedTarget<'_> {
 pub(super) async fn claim_shares(
     transaction: &mut ClaimTransaction<'_>,
     targets: &mut [PlannedTarget<'_>],
-    budget: &mut Budget,
+    budget: &mut ClaimBudget,
 ) -> Result<(Vec<Vec<ShareResult>>, Vec<FreeSlots>), PgError> {
     plan(transaction, targets).await?;
     let mut picked = pick(transaction, targets, budget.ahead.is_some()).await?.into_iter();

@@ -18,7 +18,7 @@ use hub_types::message::MessageStatus;
 use serde_json::value::RawValue;
 
 use super::audit::ConsumerAudit;
-use super::{MAX_BODY_BYTES, admit_call, batch_item, read_summaries, require_own};
+use super::{MAX_BODY_BYTES, Outcome, admit_call, batch_item, is_stored, read_summaries, require_own};
 use crate::extract::{Params, message_id, read_body, read_optional_body};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
@@ -122,7 +122,7 @@ pub(super) async fn ack_all(
     hub: &Hub,
     change: &ChangeRequest,
     acks: Vec<Ack>,
-) -> Result<Vec<Result<LeaseView, Problem>>, Problem> {
+) -> Result<Vec<Outcome>, Problem> {
     if acks.is_empty() {
         return Ok(Vec::new());
     }
@@ -147,23 +147,22 @@ pub(super) async fn ack_all(
 
     let acked = allowed.iter().map(|(ack, summary)| (ack.message, &summary.target));
     let audit = ConsumerAudit::new(hub, change, "message.ack", acked);
-    audit.asked().await;
 
-    let outcomes = if allowed.is_empty() {
-        Vec::new()
-    } else {
-        hub.store_call(deadline, hub.consumers.ack(allowed, deadline)).await?
+    let work = async {
+        let outcomes = if allowed.is_empty() {
+            Vec::new()
+        } else {
+            hub.store_call(deadline, hub.consumers.ack(allowed, deadline)).await?
+        };
+        let mut outcomes = outcomes.into_iter();
+        let results = ids.into_iter().zip(checks).zip(warnings).map(|((id, check), warnings)| {
+            let outcome = check.and_then(|()| outcomes.next().ok_or_else(Problem::internal));
+            let view = outcome.and_then(|outcome| ack_view(id, outcome));
+            view.map(|view| LeaseView { warnings, ..view }).map_err(|problem| problem.message_id(id))
+        });
+        Ok(results.collect::<Vec<_>>())
     };
-    let mut outcomes = outcomes.into_iter();
-    let results = ids.into_iter().zip(checks).zip(warnings).map(|((id, check), warnings)| {
-        let outcome = check.and_then(|()| outcomes.next().ok_or_else(Problem::internal));
-        let view = outcome.and_then(|outcome| ack_view(id, outcome));
-        view.map(|view| LeaseView { warnings, ..view }).map_err(|problem| problem.message_id(id))
-    });
-    let results: Vec<_> = results.collect();
-
-    audit.ended(|id| results.iter().flatten().any(|view| view.id == id)).await;
-    Ok(results)
+    audit.around(work, |outcomes, id| is_stored(outcomes, id)).await
 }
 
 fn warnings(state: &control::State, ack: &Ack) -> Vec<String> {

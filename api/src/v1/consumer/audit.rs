@@ -48,23 +48,19 @@ impl<'a> ConsumerAudit<'a> {
         audit
     }
 
-    /// Records the work on one message.
+    /// Records the work. `is_done` tells from its result whether it was done for a message.
     pub(super) async fn around<T>(
         self,
         work: impl Future<Output = Result<T, Problem>>,
+        is_done: impl Fn(&T, MessageId) -> bool,
     ) -> Result<T, Problem> {
-        self.asked().await;
+        self.write(self.ids.iter().map(|id| (".asked", id.to_string())).collect()).await;
         let result = work.await;
 
         if result.as_ref().err().is_none_or(Problem::had_no_effect) {
-            let is_done = result.is_ok();
-            self.ended(|_| is_done).await;
+            self.ended(|id| result.as_ref().is_ok_and(|result| is_done(result, id))).await;
         }
         result
-    }
-
-    pub(super) async fn asked(&self) {
-        self.write(self.ids.iter().map(|id| (".asked", id.to_string())).collect()).await;
     }
 
     pub(super) async fn ended(self, is_done: impl Fn(MessageId) -> bool) {

@@ -1,6 +1,5 @@
 //! The calls that need the current lease on a message: nack, release and extend.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,17 +7,16 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use hub_core::delivery::{
-    Ack, ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome, Settlement, Unreadable,
-};
+use hub_core::delivery::{ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, Settlement, Unreadable};
 use hub_core::error::code;
 use hub_core::id::MessageId;
-use hub_core::message::{Status, Summary};
-use hub_core::port::{Consistency, ReturnedLease};
+use hub_core::message::Summary;
+use hub_core::port::Consistency;
 use hub_types::consumer::{ExtendInput, LeaseView, NackInput, ReleaseInput};
 use hub_types::message::MessageStatus;
 
 use super::audit::ConsumerAudit;
+use super::returns::{LeaseReturn, return_one};
 use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
 use crate::extract::{Caller, Params, message_id, read_optional_body};
 use crate::hub::Hub;
@@ -61,7 +59,7 @@ pub(super) async fn nack(
     let input = json::read_valid(&body.bytes, read_nack)?;
     let unreadable = change.headers.get(Unreadable::HEADER).map(|value| Unreadable::parse(value.as_bytes()));
 
-    let returned = Return { id, attempt: input.attempt, nack: Some(to_nack(id, input, unreadable)) };
+    let returned = LeaseReturn { id, attempt: input.attempt, nack: Some(to_nack(id, input, unreadable)) };
     return_one(&hub, &change, returned).await.map(Json)
 }
 
@@ -91,7 +89,7 @@ pub(super) async fn release(
     let ReleaseInput { attempt } =
         json::read_valid(&body.bytes, |reader| ReleaseInput { attempt: read_attempt(reader) })?;
 
-    return_one(&hub, &change, Return { id, attempt, nack: None }).await?;
+    return_one(&hub, &change, LeaseReturn { id, attempt, nack: None }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -130,7 +128,7 @@ pub(super) async fn extend(
     let until = hub.clock.now().plus(Duration::from_secs(seconds.into()));
 
     let audit = ConsumerAudit::new(&hub, &change, "message.extend", [(id, &summary.target)]);
-    audit.around(settle(&hub, lease.extend(until), deadline)).await?;
+    audit.around(settle(&hub, lease.extend(until), deadline), |(), _| true).await?;
 
     let cause = hub.view.with(|state| state.sagas.by_message().get(&id)?.interruption(hub.clock.now()));
     Ok(Json(LeaseView {
@@ -174,114 +172,12 @@ pub(super) fn to_nack(id: MessageId, input: NackInput, unreadable: Option<Unread
     Nack { delay, reject, snooze: snooze && !id.is_test(), unreadable, reason: reason.map(Arc::from) }
 }
 
-/// A message that its consumer gives back.
-#[derive(Clone)]
-pub(super) struct Return {
-    pub(super) id: MessageId,
-    pub(super) attempt: u32,
-    /// `None` for a release.
-    pub(super) nack: Option<Nack>,
-}
-
-async fn return_one(hub: &Hub, change: &ChangeRequest, returned: Return) -> Result<LeaseView, Problem> {
-    return_all(hub, change, vec![returned]).await?.pop().ok_or_else(Problem::internal)?
-}
-
-/// Ends the caller's leases in one write. Returns a result for each, in order.
-pub(super) async fn return_all(
-    hub: &Hub,
-    change: &ChangeRequest,
-    returns: Vec<Return>,
-) -> Result<Vec<Result<LeaseView, Problem>>, Problem> {
-    if returns.is_empty() {
-        return Ok(Vec::new());
-    }
-
-    let deadline = hub.deadline();
-    let ids: Vec<_> = returns.iter().map(|returned| returned.id).collect();
-    let summaries = read_summaries(hub, &ids, Consistency::Linearizable, deadline).await?;
-    let own = |(id, found)| require_own(hub, &change.caller, found).map_err(|problem| problem.message_id(id));
-    let summaries: Vec<_> = ids.into_iter().zip(summaries).map(own).collect();
-
-    let audits = [("message.nack", true), ("message.release", false)].map(|(action, is_nack)| {
-        let messages = returns.iter().zip(&summaries).filter(|(one, _)| one.nack.is_some() == is_nack);
-        let messages = messages.filter_map(|(one, summary)| Some((one.id, &summary.as_ref().ok()?.target)));
-        ConsumerAudit::new(hub, change, action, messages)
-    });
-    for audit in &audits {
-        audit.asked().await;
-    }
-
-    let results = end_leases(hub, returns, summaries, deadline).await;
-    if results.as_ref().err().is_none_or(Problem::had_no_effect) {
-        for audit in audits {
-            audit.ended(|id| results.iter().flatten().flatten().any(|view| view.id == id)).await;
-        }
-    }
-    results
-}
-
-async fn end_leases(
-    hub: &Hub,
-    returns: Vec<Return>,
-    summaries: Vec<Result<Summary, Problem>>,
-    deadline: Instant,
-) -> Result<Vec<Result<LeaseView, Problem>>, Problem> {
-    let (mut leases, mut checks) = (Vec::new(), Vec::with_capacity(returns.len()));
-    let mut seen = HashSet::new();
-    for (Return { id, attempt, nack }, summary) in returns.into_iter().zip(summaries) {
-        if let Ok(summary) = &summary {
-            unlock_key(hub, id, summary, attempt, deadline).await?;
-        }
-        checks.push(summary.and_then(|summary| {
-            let lease = find_lease(id, &summary, attempt)?;
-            if !seen.insert(id) {
-                return Err(lease_lost(id, attempt));
-            }
-            let released =
-                if summary.retry_count == 0 { MessageStatus::Pending } else { MessageStatus::Retrying };
-            leases.push(ReturnedLease { lease, summary, nack });
-            Ok((id, attempt, released))
-        }));
-    }
-
-    let outcomes = if leases.is_empty() {
-        Vec::new()
-    } else {
-        hub.store_call(deadline, hub.consumers.return_leases(leases, deadline)).await?
-    };
-    let mut outcomes = outcomes.into_iter();
-    let mut view = |(id, attempt, released)| match outcomes.next().ok_or_else(Problem::internal)? {
-        Some(SettleOutcome::RetryAt { at, .. }) => {
-            Ok(LeaseView { retry_at: Some(at), ..LeaseView::new(id, MessageStatus::Retrying) })
-        }
-        Some(SettleOutcome::Released) => Ok(LeaseView::new(id, released)),
-        Some(_) => Ok(LeaseView::new(id, MessageStatus::DeadLetter)),
-        None => Err(lease_lost(id, attempt)),
-    };
-    Ok(checks.into_iter().map(|check| check.and_then(&mut view)).collect())
-}
-
 async fn read_own(hub: &Hub, caller: &Caller, id: MessageId, deadline: Instant) -> Result<Summary, Problem> {
     let found = read_summaries(hub, &[id], Consistency::Linearizable, deadline).await?.pop().flatten();
     require_own(hub, caller, found)
 }
 
-/// After a late ack, the ordering key has waited for the holder of the last attempt to stop.
-async fn unlock_key(
-    hub: &Hub,
-    id: MessageId,
-    summary: &Summary,
-    attempt: u32,
-    deadline: Instant,
-) -> Result<(), Problem> {
-    if summary.has_ordering_key && summary.status == Status::Delivered && summary.attempt == attempt {
-        hub.store_call(deadline, hub.consumer_queue.ack(vec![Ack::new(id)], deadline)).await?;
-    }
-    Ok(())
-}
-
-fn find_lease(id: MessageId, summary: &Summary, attempt: u32) -> Result<ConsumerLease, Problem> {
+pub(super) fn find_lease(id: MessageId, summary: &Summary, attempt: u32) -> Result<ConsumerLease, Problem> {
     match ConsumerLease::find(id, summary, attempt) {
         Ok(lease) => Ok(lease),
         Err(LeaseRefusal::HeldByNode) => {
@@ -306,7 +202,7 @@ async fn settle(hub: &Hub, settlement: Settlement, deadline: Instant) -> Result<
     if settled == [true] { Ok(()) } else { Err(lease_lost(id, attempt)) }
 }
 
-fn lease_lost(id: MessageId, attempt: u32) -> Problem {
+pub(super) fn lease_lost(id: MessageId, attempt: u32) -> Problem {
     let detail = format!(
         "attempt {attempt} holds no lease on the message: it has expired, or has ended with an ack or a nack"
     );

@@ -7,6 +7,7 @@ mod lease;
 mod receive;
 mod restored;
 mod results;
+mod returns;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -29,6 +30,9 @@ use crate::problem::Problem;
 /// The largest body of a call, apart from a reply.
 const MAX_BODY_BYTES: usize = 64 << 10;
 
+/// What became of one message's ack, nack or release.
+type Outcome = Result<LeaseView, Problem>;
+
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new()
         .routes(routes!(receive::receive))
@@ -46,7 +50,11 @@ fn admit_call(caller: &Caller, params: Params) -> Result<(), Problem> {
     params.finish()
 }
 
-fn batch_item(outcome: &Result<LeaseView, Problem>) -> AckBatchItem {
+fn is_stored(outcomes: &[Outcome], id: MessageId) -> bool {
+    outcomes.iter().flatten().any(|view| view.id == id)
+}
+
+fn batch_item(outcome: &Outcome) -> AckBatchItem {
     match outcome {
         Ok(view) => AckBatchItem::Stored(view.clone()),
         Err(problem) => AckBatchItem::Refused(Box::new(problem.body(None, None))),

@@ -20,7 +20,7 @@ use hub_types::consumer::{ReceiveInput, ReceivedBatch, ReceivedMessage};
 use uuid::Uuid;
 
 use super::audit::ConsumerAudit;
-use super::results::{read_reports, store_reports};
+use super::results::{read_results, store_results};
 use super::{admit_call, batch_item};
 use crate::extract::{HalfClose, Params, read_optional_body, service_name};
 use crate::hub::Hub;
@@ -71,19 +71,19 @@ pub(super) async fn receive(
     let target = service_name(&name)?;
     change.caller.require_consumer(&target)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-    let (count, ahead, lease_seconds, wait_seconds, reports) = json::read_valid(&body.bytes, |reader| {
+    let (count, ahead, lease_seconds, wait_seconds, results) = json::read_valid(&body.bytes, |reader| {
         (
             reader.number("max", 0, MAX_MESSAGES).unwrap_or(1),
             reader.number("ahead", 0, MAX_MESSAGES).unwrap_or(0),
             reader.number("lease_seconds", 1, MAX_LEASE_SECONDS).unwrap_or(DEFAULT_LEASE_SECONDS),
             reader.number("wait_seconds", 0, MAX_WAIT_SECONDS).unwrap_or(0),
-            read_reports(reader),
+            read_results(reader),
         )
     })?;
     drop(body);
 
     // A consumer must be able to finish its messages, even if its service no longer pulls.
-    if reports.is_empty() {
+    if results.is_empty() {
         require_pull(&hub, &target).await?;
     }
     if change
@@ -94,8 +94,8 @@ pub(super) async fn receive(
         expedite_nacked(&hub, &target).await;
     }
 
-    let is_long_poll = wait_seconds > 0 && count > 0 && reports.is_empty();
-    let outcomes = store_reports(&hub, &change, reports).await?;
+    let is_long_poll = wait_seconds > 0 && count > 0 && results.is_empty();
+    let outcomes = store_results(&hub, &change, results).await?;
 
     let long_poll =
         LongPoll::begin(&hub, &change.caller, half_close, if is_long_poll { wait_seconds } else { 0 })?;

@@ -1,7 +1,6 @@
 //! Messages: sending them one by one or in batches, showing and cancelling them.
 
 mod batch;
-mod batch_body;
 mod filter;
 mod original;
 mod read;

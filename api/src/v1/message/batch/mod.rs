@@ -1,37 +1,35 @@
 //! `POST /messages/batch`.
 
+mod body;
+mod independent;
+mod response;
+mod store;
+
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use futures::future::join_all;
 use hub_core::access::Scope;
 use hub_core::error::{FieldError, code};
-use hub_core::id::MessageId;
 use hub_core::message::{Draft, NewMessage};
-use hub_core::port::{AcceptMode, StoreError};
-use hub_types::message::{BatchInput, BatchItem, BatchView};
-use serde::Serialize;
-use serde_json::value::RawValue;
+use hub_types::message::{BatchInput, BatchView};
 
-use super::batch_body::{Contexts, split_json, split_lines};
+use self::body::{split_json, split_lines};
+use self::independent::send_independent;
+use self::response::{
+    attribute_all, batch_item, batch_response, count_outcomes, incomplete_batch, rejected_batch,
+};
+use self::store::{accept_all, accept_each};
 use crate::extract::{Caller, MediaType, Params, idempotency_key, read_body};
 use crate::hub::Hub;
 use crate::json;
 use crate::load::ShedClass;
-use crate::problem::{ItemProblems, Problem};
+use crate::problem::Problem;
 use crate::trace::Trace;
-use crate::v1::admission::{
-    AcceptOutcome, Admission, CommitScope, DryRun, RateLimitDecision, accept, attach_accepted,
-    check_rate_limits, mark_replayed,
-};
-
-const PATH: &str = "/api/v1/messages/batch";
+use crate::v1::admission::{Admission, CommitScope, DryRun, RateLimitDecision, check_rate_limits};
 
 /// The error for an atomic batch with messages of different transactions.
 const MIXED_TRANSACTIONS: &str = "must belong to the same transaction, all or none of them, to be atomic";
@@ -192,49 +190,6 @@ pub(super) async fn send_batch(
     }))
 }
 
-/// Applies to each message what [`send`](super::send::send) does to its one, and stores them in one write.
-async fn send_independent(
-    admission: Admission<'_>,
-    items: &[&str],
-    contexts: Contexts,
-) -> Result<Response, Problem> {
-    let Admission { hub, caller, deadline, .. } = admission;
-    let trace = Trace { parent: None, correlation_id: None, ..admission.trace.clone() };
-    let admission = Admission { trace: &trace, ..admission };
-
-    let valid: Vec<_> = contexts.iter().map(|context| context.clone().unwrap_or_default()).collect();
-    let mut admitted = admission.admit_all(items, &valid, None).await;
-    for (item, context) in admitted.iter_mut().zip(contexts) {
-        if let Err(error) = context {
-            *item = Err(Problem::fields(vec![error]));
-        }
-    }
-
-    let limited = admitted.into_iter().map(|item| async move {
-        let message = item?;
-        hub.shed(ShedClass::of(message.priority))?;
-        check_rate_limits(hub, caller, std::iter::once(&message.target), true).await?;
-        Ok(message)
-    });
-    let mut outcomes = accept_each(hub, join_all(limited).await, deadline).await?;
-
-    attribute_all(&admission, items, &mut outcomes);
-    count_outcomes(hub, &outcomes);
-    Ok(batch_response(outcomes, |outcome| match outcome {
-        // Each problem goes to another caller, who needs its cure.
-        Err(problem) => BatchItem::Refused(Box::new(problem.body(Some(&trace.id), Some(PATH)))),
-        accepted => batch_item(accepted),
-    }))
-}
-
-fn attribute_all<T>(admission: &Admission<'_>, items: &[&str], outcomes: &mut [Result<T, Problem>]) {
-    for (text, outcome) in items.iter().zip(outcomes) {
-        if let Err(problem) = outcome {
-            admission.attribute(problem, text);
-        }
-    }
-}
-
 /// Whether a message has an ordering key, valid or not. Parses only those that may have one, by its name or
 /// behind an escape.
 fn has_ordering_key(text: &str) -> bool {
@@ -281,155 +236,4 @@ async fn dry_run(
         return Err(rejected_batch(admission.hub, &outcomes));
     }
     Ok(StatusCode::NO_CONTENT.into_response())
-}
-
-/// Stores the valid messages in one call, and puts the results back in their places.
-async fn accept_each(
-    hub: &Hub,
-    admitted: Vec<Result<NewMessage, Problem>>,
-    deadline: Instant,
-) -> Result<Vec<AcceptOutcome>, Problem> {
-    let ids = admitted.iter().map(|item| item.as_ref().ok().map(|message| message.id)).collect();
-    let mut slots = Vec::with_capacity(admitted.len());
-    let mut messages = Vec::with_capacity(admitted.len());
-    for item in admitted {
-        slots.push(item.map(|message| messages.push(message)));
-    }
-    if messages.is_empty() {
-        return Ok(slots.into_iter().map(|slot| slot.and_then(|()| Err(Problem::internal()))).collect());
-    }
-    let mut results = store_messages(hub, messages, AcceptMode::Each, deadline, ids).await?.into_iter();
-    let mut next = || results.next().unwrap_or_else(|| Err(Problem::internal()));
-    Ok(slots.into_iter().map(|slot| slot.and_then(|()| next())).collect())
-}
-
-/// Stores all messages atomically.
-async fn accept_all(
-    hub: &Hub,
-    admitted: Vec<Result<NewMessage, Problem>>,
-    deadline: Instant,
-) -> Result<Vec<AcceptOutcome>, Problem> {
-    let messages: Vec<NewMessage> = admitted.into_iter().flatten().collect();
-    if messages.is_empty() {
-        return Ok(Vec::new());
-    }
-    let ids = messages.iter().map(|message| Some(message.id)).collect();
-    let outcomes = store_messages(hub, messages, AcceptMode::Atomic, deadline, ids).await?;
-    let mut problems = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
-    // Whether they were stored is unknown, so the batch cannot be called refused.
-    if let Some(unknown) = problems.find(|problem| !problem.had_no_effect()) {
-        return Err(unknown.clone());
-    }
-    Ok(outcomes)
-}
-
-/// Stores the messages, and adds them to their transactions. If the outcome is unknown, the problem lists
-/// `ids`.
-async fn store_messages(
-    hub: &Hub,
-    messages: Vec<NewMessage>,
-    mode: AcceptMode,
-    deadline: Instant,
-    ids: Vec<Option<MessageId>>,
-) -> Result<Vec<AcceptOutcome>, Problem> {
-    let count = messages.len();
-    let transactions: Vec<_> = messages.iter().map(NewMessage::transaction).collect();
-    let written = accept(hub, messages, mode, deadline).await;
-    let written = written.and_then(|results| {
-        let fits = results.len() == count;
-        if fits { Ok(results) } else { Err(StoreError::Unknown("the store gave too few results".into())) }
-    });
-    match written {
-        Ok(mut outcomes) => {
-            attach_accepted(hub, &transactions, &mut outcomes, deadline).await;
-            Ok(outcomes)
-        }
-        Err(error @ StoreError::Unknown(_)) => {
-            Err(Problem::from(error).message_ids(ids.iter().map(|id| id.map(|id| id.to_string())).collect()))
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
-fn batch_aborted() -> Problem {
-    Problem::new(code::BATCH_REFUSED, "another message of the batch was refused; nothing was stored")
-}
-
-/// The problem of an atomic batch, with the problem of each message.
-fn rejected_batch<T>(hub: &Hub, outcomes: &[Result<T, Problem>]) -> Problem {
-    hub.metrics.refused.inc_by(outcomes.len() as u64);
-    let bodies: Vec<_> = outcomes
-        .iter()
-        .map(|outcome| match outcome {
-            Ok(_) => batch_aborted(),
-            Err(problem) => problem.clone(),
-        })
-        .collect();
-    let results: Vec<_> = bodies.iter().map(|problem| problem.body(None, None)).collect();
-
-    let causes: Vec<_> = bodies.iter().filter(|problem| problem.code() != code::BATCH_REFUSED).collect();
-    let problem = match causes.first() {
-        Some(first)
-            if causes
-                .iter()
-                .all(|problem| [code::BACKLOG_FULL, code::DEAD_LETTERS_FULL].contains(&problem.code())) =>
-        {
-            (*first).clone().with_code(code::BATCH_REFUSED)
-        }
-        _ => {
-            Problem::new(code::BATCH_REFUSED, "nothing was stored; `results` has the problem of each message")
-        }
-    };
-    with_results(problem.with_item_problems(causes.into_iter().cloned().collect()), &results)
-}
-
-/// The problem of a batch of which some messages, or none, are accepted.
-fn incomplete_batch(outcomes: &[AcceptOutcome]) -> Problem {
-    let causes: Vec<_> = outcomes.iter().filter_map(|outcome| outcome.as_ref().err().cloned()).collect();
-    let (accepted, count) = (outcomes.len() - causes.len(), outcomes.len());
-    let detail =
-        format!("accepted {accepted} of {count} messages; `results` has the id or the problem of each");
-
-    let results: Vec<_> = outcomes.iter().map(batch_item).collect();
-    with_results(Problem::new(code::BATCH_INCOMPLETE, detail).with_item_problems(causes), &results)
-}
-
-fn with_results(problem: Problem, results: &[impl Serialize]) -> Problem {
-    match serde_json::to_string(results).and_then(RawValue::from_string) {
-        Ok(results) => problem.results(results),
-        Err(_) => problem,
-    }
-}
-
-fn is_repeat(outcome: &AcceptOutcome) -> bool {
-    outcome.as_ref().is_ok_and(|accepted| accepted.replayed)
-}
-
-fn count_outcomes(hub: &Hub, outcomes: &[AcceptOutcome]) {
-    let replayed = outcomes.iter().filter(|outcome| is_repeat(outcome)).count();
-    let accepted = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
-    hub.metrics.accepted.inc_by((accepted - replayed) as u64);
-    hub.metrics.replayed.inc_by(replayed as u64);
-    hub.metrics.refused.inc_by((outcomes.len() - accepted) as u64);
-}
-
-fn batch_response(outcomes: Vec<AcceptOutcome>, item: impl Fn(&AcceptOutcome) -> BatchItem) -> Response {
-    let results = outcomes.iter().map(item).collect();
-    let Ok(bytes) = serde_json::to_vec(&BatchView { results }) else {
-        return Problem::internal().into_response();
-    };
-    let mut response = Response::new(Body::from(bytes));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    if !outcomes.is_empty() && outcomes.iter().all(is_repeat) {
-        mark_replayed(&mut response);
-    }
-    response.extensions_mut().insert(ItemProblems(outcomes.into_iter().filter_map(Result::err).collect()));
-    response
-}
-
-fn batch_item(outcome: &AcceptOutcome) -> BatchItem {
-    match outcome {
-        Ok(accepted) => BatchItem::Accepted(accepted.clone()),
-        Err(problem) => BatchItem::Refused(Box::new(problem.body(None, None))),
-    }
 }
