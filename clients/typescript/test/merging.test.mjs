@@ -154,6 +154,13 @@ test("a request has at most 500 messages and 512 KiB, and a large message goes a
   assert.deepEqual(counts(), [2, 1]);
 });
 
+test("more than 32 sends of one turn take two requests", async (t) => {
+  const { send, requests } = await client(t);
+  for (const count of [32, 33]) await Promise.all(range(count).map((content) => send(content)));
+
+  assert.deepEqual(requests.map((request) => messagesOf(request).length).sort(), [16, 17, 32]);
+});
+
 test("behind four requests, sends wait for the next one, and one that is aborted there was not sent", async (t) => {
   const released = deferred();
   const { send, requests } = await client(t, (request) => released.then(() => answer(request)));

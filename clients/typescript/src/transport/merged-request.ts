@@ -29,13 +29,13 @@ export function toPart({ body: message = "", context: values }: ApiRequest): Par
   return bytes > MAX_MESSAGE_BYTES ? undefined : { message, context, bytes };
 }
 
-/** The first of the sends, as many as fit into one request. */
-export function firstThatFit<Send extends { part: Part }>(sends: Iterable<Send>): Send[] {
+/** The first of the sends, as many as fit into one request, and at most `limit`. */
+export function firstThatFit<Send extends { part: Part }>(sends: Iterable<Send>, limit: number): Send[] {
   const taken: Send[] = [];
   let bytes = EMPTY_BYTES;
   for (const send of sends) {
     bytes += send.part.bytes;
-    if (taken.length === MAX_MESSAGES || bytes > MAX_BYTES) break;
+    if (taken.length === Math.min(limit, MAX_MESSAGES) || bytes > MAX_BYTES) break;
     taken.push(send);
   }
   return taken;

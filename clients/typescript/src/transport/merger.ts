@@ -9,6 +9,8 @@ import type { TokenSource } from "./tokens.js";
 
 /** For each route. With several, a request that hangs does not stall all sends. */
 const MAX_REQUESTS = 4;
+/** An idle route splits a longer queue, so that the hub stores one half while the other's callers go on. */
+const MAX_UNSPLIT = 32;
 const MAX_QUEUED_SENDS = 100_000;
 const MAX_QUEUED_BYTES = 512 << 20;
 const QUEUE_FULL = {
@@ -92,7 +94,9 @@ export class Merger {
   #flush(queue: Queue): void {
     queue.isFlushDue = false;
     while (queue.sends.size > 0 && queue.requestsInFlight < MAX_REQUESTS) {
-      const sends = firstThatFit(queue.sends);
+      const { size } = queue.sends;
+      const isSplit = size > MAX_UNSPLIT && queue.requestsInFlight === 0;
+      const sends = firstThatFit(queue.sends, isSplit ? Math.ceil(size / 2) : size);
       for (const send of sends) this.#dequeue(queue, send);
 
       queue.requestsInFlight++;
