@@ -4,7 +4,7 @@
 # docker_plugin buildx | compose: unpacks Debian's package below .ci/cache, and makes `docker` find it. Needs the image that
 # `deploy/servers base` makes.
 docker_plugin() {
-    local name=$1 config=$PWD/.ci/cache/docker version sum
+    local name=$1 config=${HUB_CACHE:-$PWD/.ci/cache}/docker version sum
     if docker "$name" version >/dev/null 2>&1; then return; fi
 
     export DOCKER_CONFIG=$config

@@ -2,12 +2,12 @@
 
 from functools import cache
 
-from support import PROJECT, ROOT, USER_ENV, run
+from support import CACHE, PROJECT, ROOT, USER_ENV, run
 
 GO_PROJECT = PROJECT / "go"
 # The settings of .ci/go, which has compiled the standard library with them.
 GO_ENV = USER_ENV | {
-    "GOCACHE": str(ROOT / ".ci/cache/go-build"),
+    "GOCACHE": str(CACHE / "go-build"),
     "GOFLAGS": "-race -trimpath",
     "GOPROXY": "off",
     "GOTOOLCHAIN": "local",

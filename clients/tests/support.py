@@ -23,12 +23,16 @@ ROOT = Path(__file__).parents[2]
 # .ci/clients has installed the built packages here.
 PROJECT = Path(os.environ["HUB_PROJECT"])
 PACKAGES = PROJECT / "packages"
+# And its tools here.
+CACHE = Path(os.environ["HUB_CACHE"])
 SECRET = "MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNA"
 OLD_SECRET = "whsec_YWJjZGVmZ2hpamtsbW5vcHFyc3R1dnd4"
 # A user's environment: without what .ci/clients has installed.
 USER_ENV = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | {
     "PATH": os.pathsep.join(
-        folder for folder in os.get_exec_path() if not folder.startswith((str(PROJECT), str(ROOT)))
+        folder
+        for folder in os.get_exec_path()
+        if not folder.startswith((str(PROJECT), str(ROOT), str(CACHE)))
     ),
 }
 http = httpx.Client(timeout=120)
@@ -140,6 +144,9 @@ def http_server(handle):
             elif result:
                 self.send_response(result)
                 self.end_headers()
+
+        def log_request(self, *_):
+            """A request that ends after its test would write into the report."""
 
     class Server(ThreadingHTTPServer):
         request_queue_size = 128

@@ -529,6 +529,7 @@ def test_the_check_does_not_recreate_a_deleted_queue(server, broker, start, queu
         assert "cannot check" not in bridge.output()
 
 
+@pytest.mark.extended
 def test_without_permission_to_check_a_queue_is_consumed_only_if_the_route_skips_the_check(
     server, broker, start, queue, target
 ):
@@ -730,6 +731,7 @@ def test_a_stopping_bridge_retries_until_its_stop_times_out(broker, start, queue
     assert [body for _, _, body in broker.take(queue)] == [b"1"]
 
 
+@pytest.mark.extended
 def test_messages_that_the_queue_drops_at_its_consumer_timeout_still_reach_the_hub(broker, start, tmp_path):
     dropped = broker.queue()
     limits = {"x-delivery-limit": 0, "x-consumer-timeout": 10_000}
@@ -790,6 +792,7 @@ def test_a_standby_takes_over_and_does_not_double_what_the_hub_has_accepted(serv
             assert contents(target) == [2]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("virtual_host", "name"), [("shop", "ж" * 30), ("büro", "q" * 60)], ids=["queue", "virtual host"]
 )

@@ -159,6 +159,7 @@ def assert_ledgers_agree(shop):
 # --- Checkouts that wait for a webhook and an approval -----------------------------------------------------
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(900 * ROUNDS)
 def test_every_confirmed_payment_is_shipped_or_refunded_through_all_kills(shop: Shop) -> None:
     print(f"to repeat: HUB_LONG={IS_LONG:d} HUB_SOAK_SEED={SEED} bash .ci/clients -k shipped_or_refunded")

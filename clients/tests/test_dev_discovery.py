@@ -90,6 +90,7 @@ def test_with_a_stale_file_a_client_calls_the_default_address_and_names_the_file
     assert hub.url not in client.output()
 
 
+@pytest.mark.extended
 @every_sdk
 def test_a_client_is_not_refused_while_dev_restarts(language, tmp_path):
     # Three nodes listen for a while before their cluster is ready.

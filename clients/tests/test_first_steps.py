@@ -8,20 +8,21 @@ import pytest
 
 from support import PROJECT, ROOT, USER_ENV, Process
 
-# The pages install packages several times. On a slow machine beside the other tests, they take nine minutes.
+# The pages install packages several times. On a slow machine beside the other tests, that takes minutes.
 TIMEOUT = 1200
+# One node: on a busy machine, the heartbeats of three would leave no processor time to the reader's commands.
 PRELUDE = """
 trap 'kill -- -$$' ERR
 await() { until "$@"; do sleep 0.1; done; }
 dev() {
     if [ -n "${DEV_URL-}" ]; then return; fi
-    target/debug/message-hub dev --port 0 --no-demo --data "$(mktemp -d -p .)" >dev.log &
+    target/debug/message-hub dev --port 0 --nodes 1 --no-demo --data "$(mktemp -d -p .)" >dev.log &
     disown
     await grep -qs Ctrl-C dev.log
     DEV_URL=$(grep -oP 'MESSAGE_HUB_URL=\\K[^,]+' dev.log)
 }
 """
-# The first terminal, and free ports for the nodes. .ci/run has built the program, and runs the tests.
+# The first terminal, and a free port. .ci/run has built the program, and runs the tests.
 FILLED_IN = [
     (r"^cargo run -- dev\b", "dev"),
     (r"^cargo test .*", ""),

@@ -22,6 +22,7 @@ def shop(request, postgres, tmp_path, monkeypatch):
         yield shop
 
 
+@pytest.mark.extended
 def test_the_ledgers_stay_equal_through_kills_timeouts_and_late_webhooks(shop):
     test_deploys.test_every_confirmed_payment_is_shipped_or_refunded_through_all_kills(shop)
 

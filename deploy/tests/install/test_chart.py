@@ -682,6 +682,7 @@ def test_the_pods_form_a_cluster(image: str) -> None:
         run("docker", "exec", nodes[0], *program["lifecycle"]["preStop"]["exec"]["command"])
 
 
+@pytest.mark.extended
 def test_on_ipv6_and_openshift_one_pod_grows_to_three_and_the_check_protects_their_majority(
     image: str,
 ) -> None:
@@ -704,6 +705,7 @@ def test_on_ipv6_and_openshift_one_pod_grows_to_three_and_the_check_protects_the
         assert "would leave 1 of 3 nodes" in said
 
 
+@pytest.mark.extended
 def test_the_check_reaches_a_pod_that_still_requires_https(image: str, tmp_path: Path) -> None:
     mount = f"--volume={certificates(tmp_path, host(0))}:/tls:ro"
     run("chmod", "-R", "a+rX", tmp_path)
@@ -734,6 +736,7 @@ def test_the_check_refuses_a_misspelt_setting_and_wrong_keys(image: str) -> None
         assert "a file is missing" in kubelet.check_upgrade(manifests, keys, audience)
 
 
+@pytest.mark.extended
 def test_helm_test_gets_its_message_through_a_hub_that_requires_https_and_an_audience(
     image: str, tmp_path: Path
 ) -> None:
@@ -752,6 +755,7 @@ def test_helm_test_gets_its_message_through_a_hub_that_requires_https_and_an_aud
         assert "Received and acknowledged" in kubelet.run_hook(one(manifests, "Pod"), mount)
 
 
+@pytest.mark.extended
 def test_a_backup_is_restored_into_the_first_pod(image: str, tmp_path: Path) -> None:
     """The first pod waits for its data. The command that gives it stands in docs/backup.md."""
     first = one(render("--set", "restore=true"), "StatefulSet")["spec"]["template"]["spec"]["initContainers"][

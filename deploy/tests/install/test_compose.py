@@ -94,6 +94,7 @@ def test_three_nodes_form_by_themselves_and_are_updated_one_by_one(project: Proj
     project.deliver()
 
 
+@pytest.mark.extended
 def test_a_running_cluster_is_encrypted(project: Project) -> None:
     project.sh(documented("Docker Compose")[0])
     allow, require = documented("With Docker Compose", "encryption")
@@ -105,6 +106,7 @@ def test_a_running_cluster_is_encrypted(project: Project) -> None:
     assert status.count("require") >= len(NODES), status
 
 
+@pytest.mark.extended
 def test_the_production_profile_uses_its_servers(project: Project) -> None:
     project.sh(documented("With PostgreSQL, RabbitMQ and Redis")[0])
     project.deliver()

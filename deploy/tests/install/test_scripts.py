@@ -59,14 +59,14 @@ def test_a_lint_error_ends_the_run_before_anything_is_built(checkout: Checkout) 
     assert checkout.calls("cargo") == []
 
 
-def test_a_ci_machine_keeps_only_the_dependencies_outside_the_checkout(checkout: Checkout) -> None:
+def test_a_ci_machine_keeps_only_dependencies_and_tools_outside_the_checkout(checkout: Checkout) -> None:
     for script in (".ci/monitoring", ".ci/deploy", ".ci/clients"):
         checkout.stand_in(script)
-    checkout.stand_in(".ci/lint", 'echo "linting in $CARGO_TARGET_DIR"; exit 7')
+    checkout.stand_in(".ci/lint", 'echo "linting in $CARGO_TARGET_DIR with $HUB_CACHE"; exit 7')
 
     output = checkout.sh("CI=true XDG_CACHE_HOME=/kept bash .ci/run", expect=7)
 
-    assert "linting in /kept/message-hub/target" in output
+    assert "linting in /kept/message-hub/target with /kept/message-hub/tools" in output
     assert checkout.calls("cargo") == ["clean --workspace --locked"]
 
 

@@ -48,6 +48,7 @@ def restart_in_turn(nodes: list[Node], **environment: str) -> None:
         until("it is ready", node.is_ready)
 
 
+@pytest.mark.extended
 def test_a_backup_and_a_rolling_restart_fire_no_alert(tmp_path: Path) -> None:
     with without_alerts(tmp_path) as nodes:
         command(nodes[0], "backup", "save", str(tmp_path / "hub.backup"))
