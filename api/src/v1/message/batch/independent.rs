@@ -14,7 +14,7 @@ use crate::v1::admission::{Admission, check_rate_limits};
 
 const PATH: &str = "/api/v1/messages/batch";
 
-/// Applies to each message what [`send`](crate::v1::message::send::send) does to its one, and stores them in one write.
+/// Applies to each message what a single send does to its one, and stores them in one write.
 pub(super) async fn send_independent(
     admission: Admission<'_>,
     items: &[&str],
