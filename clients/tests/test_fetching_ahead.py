@@ -119,6 +119,18 @@ def test_sigterm_returns_the_messages_that_wait_and_they_use_no_retry(proxy, tar
     assert states(target, waiting) == [("pending", 0)] * 3
 
 
+@pytest.mark.extended
+def test_a_shutdown_names_the_result_that_the_hub_has_not_taken(proxy, target, start_worker):
+    proxy.holds = has_results
+    worker = start_worker(proxy.url)
+    sent = target.send(target.service, "ignore", None)
+    proxy.next_held()
+    worker.terminate()
+
+    assert worker.wait(60) == 0
+    assert re.search(f"did not take the result.*{sent}", worker.output())
+
+
 def test_what_waits_behind_a_slow_handler_goes_to_another_consumer(server, proxy, target, start_worker):
     slow = start_worker(proxy.url)
     running, waiting = fetch_ahead_behind_a_long_job(proxy, target, slow)

@@ -28,6 +28,7 @@ from support import (
     Process,
     effects,
     ended,
+    http_server,
     program,
     pull_service,
     run,
@@ -235,3 +236,27 @@ def test_the_rollback_exception_of_psycopg_ends_only_its_own_block(database, db)
             inner.execute(psycopg.sql.SQL("INSERT INTO effects VALUES ('inner'); COMMIT"))
             raise psycopg.Rollback
     assert effects(db) == ["outer"]
+
+
+@pytest.mark.asyncio
+async def test_sends_in_progress_outlive_the_close_of_an_async_client(server, target):
+    async with AsyncHub(target.service, url=server.url, token=server.token) as hub:
+        sends = [asyncio.create_task(hub.send(target.service, "t", number)) for number in range(100)]
+        await asyncio.sleep(0)
+    assert not any(send.done() for send in sends)
+
+    assert len(set(await asyncio.gather(*sends))) == 100
+    with pytest.raises(RuntimeError, match="the client is closed"):
+        await hub.send(target.service, "t", "late")
+
+
+def test_a_retry_outlives_the_close_of_a_blocking_client():
+    statuses = iter([503, 204])
+
+    with http_server(lambda *_: hub.close() or next(statuses)) as url:
+        hub = Hub("shop", url=url, token="t")
+        hub.call("POST", "/anything", 1)
+
+        assert next(statuses, None) is None
+        with pytest.raises(RuntimeError, match="the client is closed"):
+            hub.call("POST", "/anything", 1)

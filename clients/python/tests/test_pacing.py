@@ -135,9 +135,9 @@ def test_a_shutdown_releases_what_waits_and_what_arrives_and_asks_for_nothing():
     assert started(pacer) == ""
     fetch = pacer.next_fetch()
     assert asked(fetch) == (0, 0, ["ack c", "release e", "release f"])
-    assert pacer.has_reports
+    assert pacer.unconfirmed
     respond(pacer, fetch, "")
-    assert (pacer.has_reports, pacer.next_fetch()) == (False, None)
+    assert (pacer.unconfirmed, pacer.next_fetch()) == ([], None)
 
     idle = Pacer(1, 30)
     poll = idle.next_fetch()

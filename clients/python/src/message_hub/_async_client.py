@@ -272,7 +272,7 @@ class AsyncHub:
         return await self._transport.run(_calls.custom(method.upper(), path, body, idempotency_key or None))
 
     async def aclose(self) -> None:
-        """Stops the heartbeats, and closes the connections."""
+        """Stops the heartbeats, and closes the connections. Calls in progress go on until they end."""
         self._heartbeats.stop()
         await self._transport.aclose()
 

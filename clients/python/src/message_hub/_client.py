@@ -284,7 +284,7 @@ class Hub:
         return self._transport.run(_calls.custom(method.upper(), path, body, idempotency_key or None))
 
     def close(self) -> None:
-        """Stops the heartbeats, and closes the connections."""
+        """Stops the heartbeats, and closes the connections. Calls in progress go on until they end."""
         self._heartbeats.stop()
         self._transport.close()
 

@@ -49,7 +49,7 @@ class Connections:
         self._lock = threading.Lock()
         # For each node, with the time of the last use, oldest first.
         self._idle: defaultdict[str, deque[tuple[urllib3.HTTPConnectionPool, float]]] = defaultdict(deque)
-        self._is_closed = False
+        self.is_closed = False
 
     def exchange(self, request: Request) -> Response:
         pool = self._take(request.node) or self._open(request.node)
@@ -74,16 +74,15 @@ class Connections:
         return Response.parse(response.status, response.headers, response.data)
 
     def close(self) -> None:
+        """From now on, each connection is closed after its exchange."""
         with self._lock:
-            self._is_closed = True
+            self.is_closed = True
             for idle in self._idle.values():
                 while idle:
                     idle.pop()[0].close()
 
     def _take(self, node: str) -> urllib3.HTTPConnectionPool | None:
         with self._lock:
-            if self._is_closed:
-                raise RuntimeError("the client is closed")
             idle, oldest = self._idle[node], time.monotonic() - KEEP_ALIVE_SECONDS
             while idle and idle[0][1] < oldest:
                 idle.popleft()[0].close()
@@ -91,7 +90,7 @@ class Connections:
 
     def _give_back(self, node: str, pool: urllib3.HTTPConnectionPool) -> None:
         with self._lock:
-            if self._is_closed or len(self._idle[node]) == _MAX_IDLE:
+            if self.is_closed or len(self._idle[node]) == _MAX_IDLE:
                 pool.close()
             else:
                 self._idle[node].append((pool, time.monotonic()))

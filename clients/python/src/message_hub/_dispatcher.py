@@ -19,7 +19,7 @@ from ._mailbox import Mailbox
 from ._message import Message
 from ._outcome import classify
 from ._pacing import Fetch, Pacer, Received
-from ._reports import ack, nack
+from ._reports import ack, log_lost, nack
 
 # How often it looks for a shutdown, timeouts, leases to extend, and messages that have waited too long.
 _TICK_SECONDS = 0.1
@@ -64,11 +64,13 @@ class Dispatcher:
 
     async def run(self, shutdown_timeout: float) -> None:
         await self._tick_while(lambda: not self._pacer.is_stopping, math.inf)
-        await self._tick_while(lambda: bool(self._open) or self._pacer.has_reports, shutdown_timeout)
+        await self._tick_while(lambda: bool(self._open or self._pacer.unconfirmed), shutdown_timeout)
 
         for job in self._open.values():
             job.attempt.cut_off()
         await self._tick_while(self._is_finishing, _REPORT_SECONDS)
+
+        log_lost(self._pacer.unconfirmed, "the consumer has shut down")
         if self._error:
             raise self._error
 
@@ -94,7 +96,7 @@ class Dispatcher:
     def _is_finishing(self) -> bool:
         # A cancelled task may clean up. A thread cannot be stopped, so nothing waits for it.
         is_cleaning_up = any(job.attempt.is_async for job in self._jobs)
-        return is_cleaning_up or self._pacer.has_reports or self._pacer.is_fetching
+        return is_cleaning_up or self._pacer.is_fetching or bool(self._pacer.unconfirmed)
 
     async def _tick_while(self, condition: Callable[[], bool], timeout: float) -> None:
         deadline = time.monotonic() + timeout

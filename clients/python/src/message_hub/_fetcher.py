@@ -10,7 +10,7 @@ from ._errors import HubError
 from ._json import Encoded, dump_bytes
 from ._message import Message, from_envelope
 from ._pacing import Fetch
-from ._reports import log_refusals
+from ._reports import log_lost, log_refusals
 from ._tracing import untraced
 from ._transport import AsyncTransport
 
@@ -61,12 +61,7 @@ class Fetcher:
         At the start, a refusal is a wrong setting. Later, a token or registration may return.
         """
         if self.is_refusal(error):
-            for report in fetch.reports:
-                logger.warning(
-                    "the hub did not take the result of %s, which may arrive again: %s",
-                    report.message_id,
-                    error,
-                )
+            log_lost(fetch.reports, error)
             self._refused_since = self._refused_since or time.monotonic()
             if not self._has_received or time.monotonic() - self._refused_since > self._config.timeout:
                 raise error

@@ -55,9 +55,9 @@ class Pacer:
         self.is_stopping = False
 
     @property
-    def has_reports(self) -> bool:
-        """Whether the hub still lacks a result."""
-        return bool(self._reports) or any(fetch.reports for fetch in self._in_flight)
+    def unconfirmed(self) -> list[Report]:
+        """The results that the hub may still lack."""
+        return [*(report for fetch in self._in_flight for report in fetch.reports), *self._reports]
 
     @property
     def is_fetching(self) -> bool:

@@ -63,6 +63,13 @@ def log_refusals(reports: Sequence[Report], results: Sequence[Mapping[str, Any]]
             )
 
 
+def log_lost(reports: Sequence[Report], cause: object) -> None:
+    for report in reports:
+        logger.warning(
+            "the hub did not take the result of %s, which may arrive again: %s", report.message_id, cause
+        )
+
+
 def _report(message_id: str, attempt: int, action: _Action, **fields: object) -> Report:
     body = dump_bytes({"id": message_id, "attempt": attempt, "action": action, **fields})
     return Report(message_id, action, body)

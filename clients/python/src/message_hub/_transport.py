@@ -1,4 +1,7 @@
-"""Runs calls over HTTP. Each process, and each event loop in it, has its own connections and queue."""
+"""Runs calls over HTTP. Each process, and each event loop in it, has its own connections and queue.
+
+A closed transport refuses new calls. Those in progress go on, because their callers need their outcomes.
+"""
 
 import asyncio
 import time
@@ -18,6 +21,8 @@ from ._runtime import PerProcess
 from ._tracing import producer_span
 from ._wire import NoResponseError, Request, Response
 
+_CLOSED = "the client is closed"
+
 
 class _Link:
     def __init__(self, routes: Routes) -> None:
@@ -29,14 +34,33 @@ class _Link:
 
 
 class _AsyncLink:
+    """A call enters it, which keeps the connections open."""
+
     def __init__(self, routes: Routes) -> None:
         from ._async_connections import AsyncConnections
 
-        self.connections = AsyncConnections(routes)
-        self._merger = AsyncMerger(self.connections.exchange)
+        self._connections = AsyncConnections(routes)
+        self._merger = AsyncMerger(self._connections.exchange)
+        self._calls = 0
+        self._is_closed = False
+
+    async def __aenter__(self) -> None:
+        if self._is_closed:
+            raise RuntimeError(_CLOSED)
+        self._calls += 1
+
+    async def __aexit__(self, *_: object) -> None:
+        self._calls -= 1
+        if self._is_closed:
+            await self.aclose()
 
     def exchange(self, request: Request, may_merge: bool) -> Awaitable[Response]:
-        return (self._merger if may_merge and is_mergeable(request) else self.connections).exchange(request)
+        return (self._merger if may_merge and is_mergeable(request) else self._connections).exchange(request)
+
+    async def aclose(self) -> None:
+        self._is_closed = True
+        if self._calls == 0:
+            await self._connections.aclose()
 
 
 class Transport:
@@ -61,6 +85,9 @@ class Transport:
     def _run(self, call: Call, *, may_merge: bool) -> Failover:
         failover = Failover(self._config, call)
         link = self._link.get()
+        if link.connections.is_closed:
+            raise RuntimeError(_CLOSED)
+
         while True:
             try:
                 delay = failover.on_response(link.exchange(failover.request(), may_merge))
@@ -98,17 +125,18 @@ class AsyncTransport:
         # First, so that the import of aiohttp does not count against the timeout.
         link = self._link()
         failover = Failover(self._config, call)
-        while True:
-            try:
-                delay = failover.on_response(await link.exchange(failover.request(), may_merge))
-            except (NoResponseError, TokenError) as error:
-                delay = failover.on_error(error)
-            if delay is None:
-                return failover
-            await asyncio.sleep(delay)
+        async with link:
+            while True:
+                try:
+                    delay = failover.on_response(await link.exchange(failover.request(), may_merge))
+                except (NoResponseError, TokenError) as error:
+                    delay = failover.on_error(error)
+                if delay is None:
+                    return failover
+                await asyncio.sleep(delay)
 
     async def aclose(self) -> None:
-        await self._link().connections.aclose()
+        await self._link().aclose()
 
     def _link(self) -> _AsyncLink:
         by_loop, loop = self._by_loop.get(), asyncio.get_running_loop()
