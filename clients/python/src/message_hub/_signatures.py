@@ -14,6 +14,9 @@ from typing_extensions import is_typeddict
 from ._message import Message
 from ._warnings import warn_once
 
+if sys.version_info >= (3, 14):
+    import annotationlib
+
 _DECORATOR_ORDER = "put `@database.once` below `@receiver.on(...)`"
 
 _registered: WeakSet[Callable[..., object]] = WeakSet()
@@ -93,7 +96,7 @@ def _check_message_type(handler: Callable[..., object]) -> None:
 
 def _field_names(model: type) -> set[str]:
     if is_typeddict(model):
-        return set(model.__annotations__)
+        return {*model.__required_keys__, *model.__optional_keys__}  # type: ignore[attr-defined]
     return set(getattr(model, "model_fields", None) or getattr(model, "__dataclass_fields__", ()))
 
 
@@ -117,6 +120,9 @@ def _is_decorated(function: Callable[..., object]) -> bool:
 def _signature(function: Callable[..., object]) -> inspect.Signature | None:
     """Some built-in functions have none."""
     try:
+        if sys.version_info >= (3, 14):
+            # By default, it would evaluate what is imported only under TYPE_CHECKING.
+            return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
         return inspect.signature(function)
     except (TypeError, ValueError):
         return None
