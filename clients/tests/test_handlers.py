@@ -64,6 +64,11 @@ def test_a_returned_error_or_generator_is_a_failure(hub, target, message_type):
     assert hub.request(target, "echo", 1) == 1
 
 
+def test_the_extremes_of_64_bit_integers_arrive_and_return_unchanged(hub, target):
+    integers = [-(2**63), 2**63 - 1, 2**64 - 1]
+    assert hub.request(target, "echo", integers, timeout=120) == integers
+
+
 def test_an_integer_of_4400_digits_is_handled(server, hub, target):
     message = {"sender_service": "a", "target_service": target, "message_type": "ignore", "content": None}
     body = json.dumps(message).replace("null", "7" * 4400)

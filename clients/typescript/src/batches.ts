@@ -2,7 +2,7 @@
 
 import { mayConfirm } from "./commits.js";
 import { codes, hasCode, NotAcceptedError } from "./errors.js";
-import { stringify } from "./json.js";
+import { parse, stringify } from "./json.js";
 import { newKey } from "./keys.js";
 import { toInput } from "./message-input.js";
 import type { MessageOptions } from "./message.js";
@@ -34,7 +34,7 @@ abstract class Batch {
   protected add(items: object[], item: object): void {
     this.requireOpen();
     // A copy, because the caller may change its objects afterwards.
-    items.push(JSON.parse(stringify(item)) as object);
+    items.push(parse(stringify(item)) as object);
   }
 
   protected requireOpen(): void {

@@ -1,34 +1,57 @@
-/** JSON as the SDK sends it. */
+/** JSON as the SDK reads and sends it. */
 
 import { types } from "node:util";
 
 /** Ends the search in a value that contains itself. */
 const MAX_PLAIN_DEPTH = 32;
+/** Finds every integer that is not safe, and few other things. */
+const LONG_INTEGER = /(?:^|[:,[])\s*-?\d{16}/;
+const INTEGER = /^-?\d+$/;
+
+/** TypeScript does not declare it yet. */
+const { rawJSON } = JSON as JSON & { rawJSON: (text: string) => unknown };
 
 /** A value stands for work that has not run, or not to its end. */
 export class NotAwaitedError extends TypeError {}
 
-/** Like `JSON.stringify`, but refuses what that would turn into `{}` or `null`. */
+/** Like `JSON.parse`, but an integer beyond `Number.MAX_SAFE_INTEGER` becomes a `bigint`. */
+export function parse(text: string): unknown {
+  // A reviver makes it several times slower.
+  if (!LONG_INTEGER.test(text)) return JSON.parse(text);
+
+  return JSON.parse(text, (_, value: unknown, context?: { source: string }) => {
+    const isRounded = typeof value === "number" && !Number.isSafeInteger(value);
+    return isRounded && context && INTEGER.test(context.source) ? BigInt(context.source) : value;
+  });
+}
+
+/** Like `JSON.stringify`, but writes a `bigint` as a number, and refuses what would arrive changed. */
 export function stringify(body: unknown): string {
   // A replacer makes it several times slower.
   if (isPlainThroughout(body, MAX_PLAIN_DEPTH)) return JSON.stringify(body);
 
+  const paths = new Map<unknown, string>();
   return JSON.stringify(body, function (this: Record<string, unknown>, key, value: unknown) {
+    if (typeof value === "bigint") return rawJSON(String(value));
+
+    const parent = paths.get(this) ?? "";
+    const path = Array.isArray(this) ? `${parent}[${key}]` : parent ? `${parent}.${key}` : key;
+    if (typeof value === "object") paths.set(value, path);
+
     // `value` is already the result of `toJSON`.
     const original = this[key];
-    if (value === original && isPlain(value)) return value;
-
-    const name = key || "the value";
-    if (isThenable(original) || isThenable(value))
-      throw new NotAwaitedError(`${name} is a promise: await it`);
-    if (isLazy(value)) throw new NotAwaitedError(`${name} is a generator or iterator: run it to its end`);
-    if (value === null && types.isDate(original)) throw new TypeError(`${name} is an invalid date`);
-    if (typeof value === "number" && !Number.isFinite(value))
-      throw new TypeError(`${name} is ${value}, which JSON does not have`);
-    if (isOpaque(value))
-      throw new TypeError(`${name} is of the type ${tag(value)}, which JSON does not have`);
+    if (value !== original || !isPlain(value)) requireSendable(original, value, path || "the value");
     return value;
   });
+}
+
+function requireSendable(original: unknown, value: unknown, path: string): void {
+  if (isThenable(original) || isThenable(value)) throw new NotAwaitedError(`${path} is a promise: await it`);
+  if (isLazy(value)) throw new NotAwaitedError(`${path} is a generator or iterator: run it to its end`);
+  if (value === null && types.isDate(original)) throw new TypeError(`${path} is an invalid date`);
+  if (typeof value === "number" && !Number.isFinite(value))
+    throw new TypeError(`${path} is ${value}, which JSON does not have`);
+  if (isOpaque(value)) throw new TypeError(`${path} is of the type ${tag(value)}, which JSON does not have`);
 }
 
 /** The JSON values of a body, with all fields in the order of their names. */
@@ -36,7 +59,7 @@ export function sortedCopy(body: unknown): unknown {
   return JSON.parse(stringify(body), (_, value: unknown, context?: { source: string }) => {
     // The digits of a number from `JSON.rawJSON` may not fit into a double.
     if (typeof value === "number" && context && String(value) !== context.source)
-      return (JSON as JSON & { rawJSON(text: string): unknown }).rawJSON(context.source);
+      return rawJSON(context.source);
 
     if (typeof value !== "object" || value === null || Array.isArray(value)) return value;
     return Object.fromEntries(Object.entries(value).sort(([one], [other]) => (one < other ? -1 : 1)));
@@ -72,10 +95,11 @@ function isPlainThroughout(value: unknown, depth: number): boolean {
   return true;
 }
 
-/** Whether its data is not in its properties, like that of a `Map`, a `RegExp` or a `Blob`. */
+/** Whether its properties do not show what it is, like those of a `Map`, an `Error` or a `Uint8Array`. */
 function isOpaque(value: unknown): boolean {
   if (typeof value !== "object" || value === null || types.isBoxedPrimitive(value)) return false;
-  if (types.isMap(value) || types.isSet(value)) return true;
+  if (types.isMap(value) || types.isSet(value) || types.isTypedArray(value)) return true;
+  if (value instanceof Error || types.isNativeError(value)) return true;
   // A handler may pass its whole message on, whose signal is no data.
   return !["Object", "Array", "AbortSignal"].includes(tag(value)) && Object.keys(value).length === 0;
 }

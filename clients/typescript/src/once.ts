@@ -1,6 +1,7 @@
 /** Handles a message in one transaction with its row in `hub_inbox`. */
 
 import type { Database } from "./database.js";
+import { parse } from "./json.js";
 import { Reject, type Message } from "./message.js";
 import { awaitResult, encodeReply } from "./outcome.js";
 
@@ -39,6 +40,6 @@ export function runOnce<Connection, Content>(
     reply ??= encodeReply(message, await awaitResult(handler(message, connection)));
     for (const name of newRows)
       await database.query(connection, "UPDATE hub_inbox SET reply = ? WHERE message_id = ?", [reply, name]);
-    return JSON.parse(reply);
+    return parse(reply);
   });
 }

@@ -4,7 +4,7 @@
  * Limits that depend on the hub's settings, or on what is registered, are left to the hub.
  */
 
-import { stringify } from "./json.js";
+import { parse, stringify } from "./json.js";
 import type { MessageOptions } from "./message.js";
 import { NO_TENANT } from "./propagation.js";
 import {
@@ -137,7 +137,7 @@ export function checkSignal(step: string, options: SignalOptions): void {
   const value = stringify(options.value);
   if (Buffer.byteLength(value) > MAX_SIGNAL_BYTES)
     throw new TypeError(`options.value must have at most ${MAX_SIGNAL_BYTES} bytes as JSON`);
-  if (isDeeper(JSON.parse(value), MAX_DEPTH))
+  if (isDeeper(parse(value), MAX_DEPTH))
     throw new TypeError(`options.value must be nested at most ${MAX_DEPTH} levels deep`);
 }
 
@@ -249,7 +249,7 @@ function rule(requirement: string, isValid: (value: unknown) => boolean): Check 
 
 /** The hub sees no `undefined`, and the result of each `toJSON`. */
 function asSent<T extends object>(value: T): T {
-  return JSON.parse(stringify(value)) as T;
+  return parse(stringify(value)) as T;
 }
 
 function isDeeper(value: unknown, levels: number): boolean {

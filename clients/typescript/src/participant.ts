@@ -6,6 +6,7 @@ import { HubError } from "./errors.js";
 import { requireHandler } from "./handler-checks.js";
 import { errorAnswer, stateAnswer, type Answer } from "./http.js";
 import type { Hub } from "./hub.js";
+import { parse, stringify } from "./json.js";
 import { Reject } from "./message.js";
 import { awaitResult, requireDone } from "./outcome.js";
 import { path } from "./paths.js";
@@ -78,7 +79,7 @@ export class Participant<Connection, Own = Metadata> {
     );
     const unknown: Branch<Own>[] = [];
     for (const row of overdue) {
-      const [metadata, ownMetadata] = JSON.parse(row.metadata) as [Metadata, Own];
+      const [metadata, ownMetadata] = parse(row.metadata) as [Metadata, Own];
       const branch = { transactionId: row.tx_id, id: row.branch_id, metadata, ownMetadata };
       let outcome;
       try {
@@ -130,7 +131,7 @@ export class Participant<Connection, Own = Metadata> {
       connection,
       `INSERT INTO hub_branch (tx_id, branch_id, state, epoch, deadline, metadata) VALUES (?, ?, 'new', ?, ?, ?)
        ON CONFLICT (tx_id, branch_id) DO UPDATE SET updated_at = CURRENT_TIMESTAMP RETURNING *`,
-      [...key, epoch, deadline, JSON.stringify([branch.metadata, branch.ownMetadata])],
+      [...key, epoch, deadline, stringify([branch.metadata, branch.ownMetadata])],
     );
     if (Number(row.epoch) > epoch) return errorAnswer(409, "stale_epoch");
 

@@ -2,6 +2,7 @@
 
 import { warnIfInTransaction } from "./direct-writes.js";
 import { describeCause, ReplyError, ReplyTimeoutError } from "./errors.js";
+import { stringify } from "./json.js";
 import { newKey } from "./keys.js";
 import type { Schemas } from "./schema.js";
 import { recordMessageId } from "./tracing.js";
@@ -42,7 +43,7 @@ export async function awaitReply(
   recordMessageId(outcome.id);
   const body = outcome.reply?.body;
   if (outcome.status !== "delivered") {
-    const cause = body ? JSON.stringify(body) : (describeCause(outcome) ?? "no attempt succeeded");
+    const cause = body ? stringify(body) : (describeCause(outcome) ?? "no attempt succeeded");
     throw new ReplyError(`the request ended as ${outcome.status}: ${cause}`, outcome);
   }
   if (body === undefined)

@@ -2,6 +2,7 @@
 
 import type { Logger } from "./config.js";
 import type { Database } from "./database.js";
+import { parse } from "./json.js";
 import { Reject, type Message, type SagaContext } from "./message.js";
 import { awaitResult, DROPPED_REPLY, encodeReply, requireDone } from "./outcome.js";
 import { asDelivered, guardReplies } from "./saga-replies.js";
@@ -78,7 +79,7 @@ export async function runStep<Connection, Content>(
   });
 
   if (saga.phase === "compensation") return undefined;
-  if (row.state === "done") return JSON.parse(row.reply);
+  if (row.state === "done") return parse(row.reply);
   // Only now, because a refusal must be committed, too.
   throw new Reject(row.state === "refused" ? row.reply : "the step is compensated already");
 }
@@ -90,7 +91,7 @@ function withOwnReply(saga: SagaContext, reply: string): SagaContext {
 
   const replies = {
     ...asDelivered(saga.replies, dropped.concat(saga.step)),
-    [saga.step]: JSON.parse(reply) as unknown,
+    [saga.step]: parse(reply),
   };
   return { ...saga, replies: guardReplies(replies, dropped), dropped_replies: dropped };
 }

@@ -6,6 +6,7 @@ import { Webhook, WebhookVerificationError } from "standardwebhooks";
 
 import { clean } from "./config.js";
 import type { HeaderValues } from "./http.js";
+import { parse } from "./json.js";
 import type { Envelope } from "./message.js";
 import type { BranchCall } from "./participant.js";
 import type { Schemas } from "./schema.js";
@@ -55,7 +56,7 @@ export class Verifier {
     if (signedId.includes(":")) return { kind: "branch", call: branchCall(signedId, headers, text) };
     if (!text) return { kind: "checkBack", messageId: signedId };
 
-    let envelope = JSON.parse(text) as Envelope | null;
+    let envelope = parse(text) as Envelope | null;
     if (headers["hub-signature"]) {
       const names = Object.keys(headers).filter((name) => name.startsWith("ce-"));
       const lines = names.sort().map((name) => `${name}:${headers[name]}\n`);
@@ -89,7 +90,7 @@ function required(headers: HeaderValues, name: string): string {
 
 function branchCall(signedId: string, headers: HeaderValues, text: string): BranchCall {
   const [transactionId, id, phase] = signedId.split(":") as [string, string, BranchCall["phase"]];
-  const body = JSON.parse(text || "{}") as Partial<Schemas["ParticipantCall"]>;
+  const body = parse(text || "{}") as Partial<Schemas["ParticipantCall"]>;
   return {
     phase,
     branch: { transactionId, id, metadata: body.metadata ?? {}, ownMetadata: body.own_metadata ?? {} },
@@ -107,7 +108,7 @@ function cloudEvent(headers: HeaderValues, content: unknown): Envelope {
     content,
     sender_service: attribute("source"),
     target_service: optional("target"),
-    metadata: JSON.parse(optional("metadata") ?? "{}") as Envelope["metadata"],
+    metadata: parse(optional("metadata") ?? "{}") as Envelope["metadata"],
     created_at: attribute("time"),
     attempt: Number(attribute("attempt")),
     ordering_key: optional("orderingkey"),

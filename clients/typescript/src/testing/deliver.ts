@@ -3,7 +3,7 @@
 import { randomUUID } from "node:crypto";
 
 import { Attempt } from "../attempt.js";
-import { stringify } from "../json.js";
+import { parse, stringify } from "../json.js";
 import type { Message, SagaContext } from "../message.js";
 import { DROPPED_REPLY } from "../outcome.js";
 import type { Receiver } from "../receiver.js";
@@ -27,7 +27,7 @@ export async function deliver(
   const envelope = {
     id: randomUUID(),
     message_type: type,
-    content: JSON.parse(stringify(content ?? null)) as unknown,
+    content: parse(stringify(content ?? null)),
     sender_service: "test",
     metadata: {},
     created_at: new Date().toISOString(),
@@ -40,5 +40,5 @@ export async function deliver(
   const reply = await receiver.handlers.runOrThrow(attempt);
   if (reply === DROPPED_REPLY)
     throw new Error("the handler is done, but its reply is not JSON, or over 64 KiB");
-  return JSON.parse(reply);
+  return parse(reply);
 }

@@ -1,6 +1,7 @@
 /** What a response, or the lack of one, says about an attempt. No I/O. */
 
 import { codes, type Problem } from "../errors.js";
+import { parse } from "../json.js";
 import type { HttpResponse, NoResponse } from "./http-client.js";
 
 /** The codes of errors about a node's certificate. */
@@ -65,7 +66,7 @@ export function foreignProblem(node: string, status: number): Problem {
 
 function parseObject(text: string): object | undefined {
   try {
-    const value: unknown = JSON.parse(text);
+    const value = parse(text);
     return typeof value === "object" && value !== null ? value : undefined;
   } catch {
     return undefined;
