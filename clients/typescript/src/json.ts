@@ -76,6 +76,10 @@ export function isLazy(value: unknown): boolean {
   return types.isGeneratorObject(value) || (typeof value === "object" && tag(value) === "Iterator Helper");
 }
 
+export function isError(value: unknown): value is Error {
+  return value instanceof Error || types.isNativeError(value);
+}
+
 /** Nearly all values are, and need none of the slower checks. It says nothing about their members. */
 function isPlain(value: unknown): boolean {
   if (typeof value === "string" || typeof value === "boolean" || value === null) return true;
@@ -98,8 +102,7 @@ function isPlainThroughout(value: unknown, depth: number): boolean {
 /** Whether its properties do not show what it is, like those of a `Map`, an `Error` or a `Uint8Array`. */
 function isOpaque(value: unknown): boolean {
   if (typeof value !== "object" || value === null || types.isBoxedPrimitive(value)) return false;
-  if (types.isMap(value) || types.isSet(value) || types.isTypedArray(value)) return true;
-  if (value instanceof Error || types.isNativeError(value)) return true;
+  if (types.isMap(value) || types.isSet(value) || types.isTypedArray(value) || isError(value)) return true;
   // A handler may pass its whole message on, whose signal is no data.
   return !["Object", "Array", "AbortSignal"].includes(tag(value)) && Object.keys(value).length === 0;
 }

@@ -1,10 +1,8 @@
 /** Decides how a handler has ended, for push and pull. */
 
-import { types } from "node:util";
-
 import { AbortedError, currentAttempt, type Attempt } from "./attempt.js";
 import type { Logger } from "./config.js";
-import { isLazy, isThenable, NotAwaitedError, stringify } from "./json.js";
+import { isError, isLazy, isThenable, NotAwaitedError, stringify } from "./json.js";
 import { Reject, Retry, Snooze, type Message } from "./message.js";
 import { describeOrigin } from "./origin.js";
 import { DroppedReplyError } from "./saga-replies.js";
@@ -132,10 +130,6 @@ function isErrorClass(value: unknown): value is ErrorConstructor {
 
 function isPlainObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value?.constructor?.name === "Object";
-}
-
-function isError(value: unknown): value is Error {
-  return value instanceof Error || types.isNativeError(value);
 }
 
 /** The result as JSON. One that cannot be sent is dropped, because a failure would repeat the work. */
