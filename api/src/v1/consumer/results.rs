@@ -79,34 +79,34 @@ pub(super) async fn store_results(
     change: &ChangeRequest,
     results: Vec<ConsumerResult>,
 ) -> Result<Vec<Outcome>, Problem> {
-    enum Slot {
+    enum ResultKind {
         Ack,
         Return,
         Invalid(Problem),
     }
 
-    let (mut acks, mut returns, mut slots) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut acks, mut returns, mut kinds) = (Vec::new(), Vec::new(), Vec::new());
     for result in results {
-        slots.push(match result {
+        kinds.push(match result {
             ConsumerResult::Ack(ack) => {
                 acks.push(ack);
-                Slot::Ack
+                ResultKind::Ack
             }
             ConsumerResult::Return(returned) => {
                 returns.push(returned);
-                Slot::Return
+                ResultKind::Return
             }
-            ConsumerResult::Invalid(problem) => Slot::Invalid(problem),
+            ConsumerResult::Invalid(problem) => ResultKind::Invalid(problem),
         });
     }
 
     let mut acked = ack_all(hub, change, acks).await?.into_iter();
     let mut returned = return_all(hub, change, returns).await?.into_iter();
 
-    let outcome = |slot| match slot {
-        Slot::Ack => acked.next().ok_or_else(Problem::internal)?,
-        Slot::Return => returned.next().ok_or_else(Problem::internal)?,
-        Slot::Invalid(problem) => Err(problem),
+    let outcome = |kind| match kind {
+        ResultKind::Ack => acked.next().ok_or_else(Problem::internal)?,
+        ResultKind::Return => returned.next().ok_or_else(Problem::internal)?,
+        ResultKind::Invalid(problem) => Err(problem),
     };
-    Ok(slots.into_iter().map(outcome).collect())
+    Ok(kinds.into_iter().map(outcome).collect())
 }
